@@ -10,7 +10,7 @@ use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::{Binding, SessionHead};
 use rekindle_statemachine::ids::{Epoch, Generation, SessionId};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 /// How long a registered worker counts as present before it connects.
@@ -93,6 +93,8 @@ pub(crate) struct Rollouts {
     /// Set when a session has become ready or has advanced.
     has_work: AtomicBool,
     waits: Mutex<BTreeMap<(RevisionId, Generation), TrialWaits>>,
+    /// Set while a rollout is under way.
+    listener: Mutex<Option<mpsc::Sender<SessionId>>>,
 }
 
 /// The records with which the trials of a session have ended in waits.
@@ -161,6 +163,18 @@ impl Rollouts {
     /// Whether any session has become ready or has advanced since the last call.
     pub(crate) fn take_work(&self) -> bool {
         self.has_work.swap(false, Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_listener(&self, listener: Option<mpsc::Sender<SessionId>>) {
+        *self.listener.lock().unwrap_or_else(PoisonError::into_inner) = listener;
+    }
+
+    /// Announces a command that may wake this session, so that its trial can run while the command is committed.
+    pub(crate) fn announce(&self, session: &SessionId) {
+        if let Some(listener) = &*self.listener.lock().unwrap_or_else(PoisonError::into_inner) {
+            // A session whose announcement is lost gets its trial once it is ready.
+            drop(listener.try_send(session.clone()));
+        }
     }
 
     pub(crate) fn expect_waits(&self, revision: RevisionId, session: Generation) -> ExpectedWaits<'_> {

@@ -42,7 +42,7 @@ impl ApplyContext<'_> {
             AppCommand::Promote(revision) => revisions::promote(self, *revision),
             AppCommand::Adopt(adoption) => reshaping::adopt(self, adoption),
             AppCommand::Move(command) => moves::apply(self, command),
-            AppCommand::Transfer(transfer) => transfers::apply(self, transfer),
+            AppCommand::Transfer(list) => Ok(transfers::apply(self, list)),
             AppCommand::Rebind(rebind) => bindings::rebind(self, rebind),
             AppCommand::Rollout(app, rollout) => revisions::store_rollout(self, app, rollout),
             AppCommand::DeleteApp { app } => revisions::delete_app(self, app),

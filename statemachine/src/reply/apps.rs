@@ -25,6 +25,8 @@ pub enum AppReply {
         session: Generation,
         signal: u64,
     },
+    /// A command for several sessions has been applied to all but these.
+    Except(Vec<(Generation, Refusal)>),
 }
 
 /// Why an application's command was rejected.

@@ -96,6 +96,12 @@ impl AppsService {
         if let Some(reply) = erasure::intercept(&self.cluster, &command).await? {
             return Ok(reply);
         }
+        let rollouts = &self.cluster.replica.apps().rollouts;
+        match &command {
+            AppCommand::Send { id, .. } | AppCommand::Callback { id, .. } => rollouts.announce(id),
+            AppCommand::Signal(signal) => rollouts.announce(&signal.id),
+            _ => {}
+        }
         // The commands that only prepare a change have no request id.
         let is_recorded = request.is_some() && self.cluster.replica.state().level().has(Feature::Operations);
         let command = match caller.operation().filter(|_| is_recorded) {

@@ -101,8 +101,8 @@ pub enum AppCommand {
     Erase(Box<Erasure>),
     /// From clients.
     ResumeRepair(#[serde(with = "crate::encoding::named")] Box<ResumeRepair>),
-    /// From the leader, after a trial replay. It replaces `Rebind` with `Adopt`, or `Move`.
-    Transfer(Box<Transfer>),
+    /// From the leader, after the sessions' trial replays. Each transfer replaces `Rebind` with `Adopt`, or `Move`.
+    Transfer(Vec<Transfer>),
     /// From the leader: adds or updates the record of a blob store, or with `None` deletes it.
     RecordStore(StoreId, Option<UsedStore>),
     /// From the leader: writes the pasts of these sessions to the history store, if they still wait.
@@ -381,7 +381,7 @@ pub struct Move {
     pub doubt: String,
 }
 
-/// Moves a session of a rollout to another revision in one entry.
+/// Moves a session of a rollout to another revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     pub upgrade: Upgrade,
@@ -389,6 +389,8 @@ pub struct Transfer {
     pub keeps_waiting: bool,
     /// The memos that the new code has renewed in that trial. They are stored if the session is not woken.
     pub memos: Vec<Record>,
+    /// The agent that gets the session if it is ready to run after the move.
+    pub host: Option<Host>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

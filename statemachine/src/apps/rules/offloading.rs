@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use super::context::ApplyContext;
 use super::lifecycle::scheduling::has_never_run;
+use super::lifecycle::transfers::Transfer;
 use super::supervision::revocations;
 use crate::apps::model::session::offloaded::{LOST, lost_record};
 use crate::apps::model::{
@@ -37,11 +38,15 @@ pub(crate) fn needed_by<'a>(apps: &'a Apps, command: &AppCommand) -> Vec<&'a Off
     if apps.offloaded() == 0 {
         return Vec::new();
     }
-    let needed: BTreeSet<_> = subject(apps, command).into_iter().chain(revocations::concerned(apps, command)).collect();
+    let mut needed: BTreeSet<_> =
+        subject(apps, command).into_iter().chain(revocations::concerned(apps, command)).collect();
+    if let AppCommand::Transfer(transfers) = command {
+        needed.extend(transfers.iter().map(Transfer::session));
+    }
     needed.into_iter().filter_map(|session| apps.offloaded.get(&Reverse(session))).map(|it| &**it).collect()
 }
 
-/// The session that a command is for, if the command reads or changes its past.
+/// The one session that a command is for, if the command reads or changes its past.
 fn subject(apps: &Apps, command: &AppCommand) -> Option<Generation> {
     let named = |id: &SessionId| apps.ids.get(id).copied();
     match command {
@@ -49,7 +54,6 @@ fn subject(apps: &Apps, command: &AppCommand) -> Option<Generation> {
         AppCommand::Wake { session, host } => host.as_ref().map(|_| *session),
         AppCommand::Place(place) => Some(place.session),
         AppCommand::Adopt(adoption) => Some(adoption.session),
-        AppCommand::Transfer(transfer) => Some(transfer.session()),
         // The record has the replies, by which a repeated request is recognized.
         AppCommand::Send { id, delivery } => delivery.request.and_then(|_| named(id)),
         AppCommand::Callback { id, name, .. } => {
@@ -75,6 +79,7 @@ fn subject(apps: &Apps, command: &AppCommand) -> Option<Generation> {
         | AppCommand::Archive(_)
         | AppCommand::Erase(_)
         | AppCommand::RecordStore(..)
+        | AppCommand::Transfer(_)
         | AppCommand::Offload(_)
         | AppCommand::MarkRecord { .. } => None,
         AppCommand::Control { .. }

@@ -1,10 +1,11 @@
 //! Moves one session whose attached workers are gone to the current version of each service, if a trial replay succeeds there.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::apps::command::{Adoption, AppCommand, Rebind, Refusal};
+use rekindle_statemachine::apps::command::{Adoption, AppCommand, AppReply, Rebind, Refusal};
 use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::{AppSession, Binding, SessionHead};
@@ -18,6 +19,7 @@ use tokio::time::{Instant, timeout};
 use crate::services::apps::offloading;
 use crate::services::apps::revisions::verdicts::{Route, Verdict};
 use crate::services::apps::revisions::{compatibility, sizes};
+use crate::services::apps::scheduler::placement::Placement;
 use crate::services::cluster::ClusterService;
 use crate::state::app_workers::Stranded;
 
@@ -25,12 +27,38 @@ const TRIAL_TIMEOUT: Duration = Duration::from_mins(5);
 /// A failed trial is repeated, because its worker may have been at fault.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(2);
 const MAX_RETRY_DELAY: Duration = Duration::from_mins(10);
+/// Transfers share an entry up to this size.
+const MAX_JOINED_BYTES: usize = 64 << 10;
 
 /// A session that has passed its trial.
 pub(super) struct Passed {
     attempt: Attempt,
     commands: Vec<AppCommand>,
     finding: Finding,
+}
+
+impl Passed {
+    pub(super) fn session(&self) -> Generation {
+        self.attempt.session
+    }
+
+    /// Lets the entry that moves the session also assign it to an agent, if it is ready by then.
+    pub(super) fn place(mut self, cluster: &ClusterService) -> Self {
+        let [AppCommand::Transfer(transfers)] = &mut self.commands[..] else { return self };
+        let (hosts, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
+        let Stranded { id, target: (revision, binding), .. } = &self.attempt.failure;
+        // Only the scheduler allocates resources, and follows relocations.
+        let session =
+            state.apps().session(self.attempt.session).filter(|it| it.placement.destinations().next().is_none());
+        let spec =
+            state.apps().revision(*revision).zip(session).and_then(|(it, session)| it.spec.successor(session).ok());
+        let spec = spec.filter(|spec| !spec.constrains_placement());
+        let host = spec.and_then(|spec| Placement::new(&state, hosts).choose(id, spec, binding));
+        for transfer in transfers {
+            transfer.host.clone_from(&host);
+        }
+        self
+    }
 }
 
 /// An attempt to move a session.
@@ -84,12 +112,11 @@ pub(super) async fn try_session(cluster: &ClusterService, generation: Generation
 
 /// Commits the moves together, and returns their sessions. A stale move is no error, because the next scan plans again.
 pub(super) async fn commit(cluster: &ClusterService, mut moves: Vec<Passed>) -> Vec<Generation> {
-    let sessions = moves.iter().map(|passed| passed.attempt.session).collect();
-    let counts: Vec<usize> = moves.iter().map(|passed| passed.commands.len()).collect();
-    let commands = moves.iter_mut().flat_map(|passed| passed.commands.drain(..)).map(|it| (None, Command::App(it)));
-    let commands = commands.collect();
-    let mut replies = match cluster.consensus.commit_grouped(commands).await {
-        Ok(replies) => replies.into_iter(),
+    let sessions = moves.iter().map(Passed::session).collect();
+    let (subjects, commands): (Vec<_>, Vec<_>) =
+        joined(&mut moves).into_iter().map(|(subjects, command)| (subjects, (None, Command::App(command)))).unzip();
+    let replies = match cluster.consensus.commit_grouped(commands).await {
+        Ok(replies) => replies,
         Err(error) => {
             for passed in moves {
                 passed.attempt.fail_if_permanent(cluster, &error);
@@ -97,20 +124,48 @@ pub(super) async fn commit(cluster: &ClusterService, mut moves: Vec<Passed>) -> 
             return sessions;
         }
     };
-    for (Passed { attempt, finding, .. }, count) in moves.into_iter().zip(counts) {
-        let mut rejections = Vec::new();
-        for reply in replies.by_ref().take(count) {
-            if let Reply::Rejected(rejection) = reply {
-                rejections.push(rejection);
+    // In reverse, so that a session keeps its first rejection.
+    let mut rejections = BTreeMap::new();
+    for (subjects, reply) in subjects.into_iter().zip(replies).rev() {
+        match reply {
+            Reply::Rejected(rejection) => rejections.extend(subjects.into_iter().map(|it| (it, rejection.clone()))),
+            Reply::App(AppReply::Except(refusals)) => {
+                rejections.extend(refusals.into_iter().map(|(it, refusal)| (it, Rejection::App(refusal))));
             }
+            _ => {}
         }
-        match (rejections.into_iter().next(), finding) {
+    }
+    for Passed { attempt, finding, .. } in moves {
+        match (rejections.remove(&attempt.session), finding) {
             (Some(Rejection::App(Refusal::Stale)), _) => {}
             (Some(rejection), _) => attempt.fail_if_permanent(cluster, &rejection.into()),
             (None, finding) => attempt.succeed(&finding),
         }
     }
     sessions
+}
+
+/// Takes the commands of these moves, and joins their transfers. Each command comes with its sessions.
+fn joined(moves: &mut [Passed]) -> Vec<(Vec<Generation>, AppCommand)> {
+    let (mut commands, mut bytes) = (Vec::<(Vec<Generation>, AppCommand)>::new(), 0);
+    for Passed { attempt, commands: own, .. } in moves {
+        for mut command in own.drain(..) {
+            if let AppCommand::Transfer(transfers) = &mut command {
+                let size: usize = transfers.iter().map(Transfer::size).sum();
+                bytes += size;
+                if let Some((sessions, AppCommand::Transfer(earlier))) =
+                    commands.last_mut().filter(|_| bytes <= MAX_JOINED_BYTES)
+                {
+                    sessions.push(attempt.session);
+                    earlier.append(transfers);
+                    continue;
+                }
+                bytes = size;
+            }
+            commands.push((vec![attempt.session], command));
+        }
+    }
+    commands
 }
 
 impl Attempt {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use rekindle_statemachine::ids::Generation;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -16,6 +17,7 @@ use crate::services::cluster::ClusterService;
 /// The moves of waiting sessions share a commit. Other entries wait while it is applied, so it stays small.
 const MAX_BATCH: usize = 32;
 const MAX_BATCH_DELAY: Duration = Duration::from_millis(50);
+const MAX_ANNOUNCEMENTS: usize = 1024;
 
 /// Runs while this node leads. It has tasks of its own, so that the scheduler never waits for it.
 pub(crate) async fn run(cluster: &ClusterService) {
@@ -31,45 +33,61 @@ async fn drive(cluster: ClusterService, mut scans: mpsc::Receiver<Scan>) {
     let (mut trials, mut commits) = (FuturesUnordered::new(), FuturesUnordered::new());
     // After a change of the state, the sessions that are ready to run are looked up again, but not before `next_look`.
     let (mut has_changed, mut next_look) = (false, Instant::now());
+    let ((listener, mut announcements), mut announced) = (mpsc::channel(MAX_ANNOUNCEMENTS), Vec::new());
     loop {
         let now = Instant::now();
         if cluster.replica.apps().rollouts.take_work() {
             queue.note_work(now);
         }
+        if !announced.is_empty() {
+            hasten(cluster, &absences, &mut queue, unserved::named(cluster, &absences, &announced));
+            announced.clear();
+        }
         if has_changed && now >= next_look {
-            for (app, session) in unserved::ready(cluster, &absences, |session| queue.may_hasten(session)) {
-                queue.hasten(&app, session);
-            }
+            hasten(cluster, &absences, &mut queue, unserved::ready(cluster, &absences));
             (has_changed, next_look) = (false, now + now.elapsed() * SCAN_PAUSE_FACTOR);
         }
         let (turns, next_start) = queue.start(now);
         for turn in turns {
             trials.push(async move { (adoption::try_session(cluster, turn.session).await, turn) });
         }
-        if batch.due.is_some_and(|due| due <= now) {
+        for passed in batch.moves.extract_if(.., |passed| queue.is_urgent(passed.session())) {
+            commits.push(adoption::commit(cluster, vec![passed.place(cluster)]));
+        }
+        let batch_due = batch.due.filter(|_| !batch.moves.is_empty()).map(|due| queue.after_rest(due, now));
+        if batch_due.is_some_and(|due| due <= now) {
             commits.push(adoption::commit(cluster, std::mem::take(&mut batch).moves));
         }
-        let wake_at = [next_start, batch.due, has_changed.then_some(next_look)].into_iter().flatten().min();
+        let wake_at = [next_start, batch_due.filter(|due| *due > now), has_changed.then_some(next_look)];
+        let wake_at = wake_at.into_iter().flatten().min();
         tokio::select! {
             scan = scans.recv() => {
                 let Some(scan) = scan else { return };
                 queue.refill(scan.backlogs);
                 absences = scan.absences;
                 has_changed = !absences.is_empty();
+                cluster.replica.apps().rollouts.set_listener(has_changed.then(|| listener.clone()));
             }
             Some((passed, turn)) = trials.next() => {
                 queue.finish(&turn, Instant::now());
                 match passed {
-                    Some(passed) if turn.is_urgent => commits.push(adoption::commit(cluster, vec![passed])),
                     Some(passed) => batch.add(passed, Instant::now()),
                     None => queue.release(turn.session),
                 }
             }
             Some(sessions) = commits.next() => sessions.into_iter().for_each(|session| queue.release(session)),
+            1.. = announcements.recv_many(&mut announced, MAX_ANNOUNCEMENTS) => queue.note_work(Instant::now()),
             Ok(()) = applied.changed(), if !has_changed && !absences.is_empty() => has_changed = true,
             () = sleep_until(wake_at.unwrap_or(now)), if wake_at.is_some() => {}
         }
         tokio::task::consume_budget().await;
+    }
+}
+
+fn hasten(cluster: &ClusterService, absences: &Absences, queue: &mut TrialQueue, mut sessions: Vec<Generation>) {
+    sessions.retain(|session| queue.may_hasten(*session));
+    for (app, session) in unserved::due(cluster, absences, sessions) {
+        queue.hasten(&app, session);
     }
 }
 
@@ -81,7 +99,8 @@ struct Batch {
 
 impl Batch {
     fn add(&mut self, passed: Passed, now: Instant) {
+        let due = self.due.filter(|_| !self.moves.is_empty()).unwrap_or(now + MAX_BATCH_DELAY);
         self.moves.push(passed);
-        self.due = Some(if self.moves.len() >= MAX_BATCH { now } else { self.due.unwrap_or(now + MAX_BATCH_DELAY) });
+        self.due = Some(if self.moves.len() >= MAX_BATCH { now } else { due });
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct Backlog {
 /// A trial that has been started.
 pub(super) struct Turn {
     pub(super) session: Generation,
-    pub(super) is_urgent: bool,
+    is_urgent: bool,
     app: String,
 }
 
@@ -42,7 +42,9 @@ pub(super) struct TrialQueue {
     apps: BTreeMap<String, AppLanes>,
     /// The sessions whose trial or move is in flight.
     active: BTreeSet<Generation>,
-    /// Those whose attempt has ended since the last backlogs. They wait for the next ones.
+    /// Those of them that are ready to run.
+    urgent: BTreeSet<Generation>,
+    /// The sessions whose attempt has ended since the last backlogs. They wait for the next ones.
     attempted: BTreeSet<Generation>,
     rest_began: Option<Instant>,
 }
@@ -78,14 +80,23 @@ impl TrialQueue {
 
     /// Whether [`TrialQueue::hasten`] would change anything for this session.
     pub(super) fn may_hasten(&self, session: Generation) -> bool {
-        !self.active.contains(&session)
+        !self.urgent.contains(&session)
             && !self.attempted.contains(&session)
             && self.apps.values().all(|lanes| !lanes.urgent.waiting.contains(&session))
     }
 
-    /// Queues a session that is ready to run.
+    /// Notes that a session is ready to run, and queues it unless its trial has begun.
     pub(super) fn hasten(&mut self, app: &str, session: Generation) {
-        self.apps.entry(app.to_owned()).or_default().urgent.waiting.insert(session);
+        if self.active.contains(&session) {
+            self.urgent.insert(session);
+        } else {
+            self.apps.entry(app.to_owned()).or_default().urgent.waiting.insert(session);
+        }
+    }
+
+    /// Whether the move of this session must not wait for others.
+    pub(super) fn is_urgent(&self, session: Generation) -> bool {
+        self.urgent.contains(&session)
     }
 
     /// Notes that some session has just been started, woken or advanced.
@@ -102,6 +113,11 @@ impl TrialQueue {
     /// The end of the current rest.
     fn rests_until(&self, now: Instant) -> Option<Instant> {
         self.rest_began.map(|began| began + REST).filter(|end| now < *end)
+    }
+
+    /// Postpones work for waiting sessions that is due during the current rest.
+    pub(super) fn after_rest(&self, due: Instant, now: Instant) -> Instant {
+        self.rests_until(now).map_or(due, |end| end.max(due))
     }
 
     /// The trials that start now, and when to call this again unless one finishes first.
@@ -121,6 +137,7 @@ impl TrialQueue {
                     let next = lane.waiting.pop_first().filter(|session| !self.attempted.contains(session));
                     if let Some(session) = next.filter(|session| self.active.insert(*session)) {
                         lane.window.push_back((session, now));
+                        self.urgent.extend(is_urgent.then_some(session));
                         turns.push(Turn { session, is_urgent, app: app.clone() });
                     }
                 }
@@ -143,6 +160,7 @@ impl TrialQueue {
     /// Ends the attempt to move a session.
     pub(super) fn release(&mut self, session: Generation) {
         self.active.remove(&session);
+        self.urgent.remove(&session);
         self.attempted.insert(session);
     }
 }
@@ -191,7 +209,18 @@ mod tests {
         queue.hasten("big", Generation(199));
         queue.hasten("other", Generation(7));
         assert_eq!(numbers(&queue.start(now).0), [199, 7]);
-        assert!(!queue.may_hasten(Generation(199)) && !queue.may_hasten(Generation(100)));
+        assert!(!queue.may_hasten(Generation(199)) && queue.is_urgent(Generation(199)));
+    }
+
+    #[test]
+    fn a_session_that_becomes_ready_during_its_trial_gets_no_second_one_and_moves_at_once() {
+        let (mut queue, now, session) = (queue(&[("big", 100)]), Instant::now(), Generation(100));
+        queue.start(now);
+        assert!(queue.may_hasten(session) && !queue.is_urgent(session));
+        queue.hasten("big", session);
+        assert!(queue.start(now).0.is_empty() && queue.is_urgent(session));
+        queue.release(session);
+        assert!(!queue.is_urgent(session));
     }
 
     #[test]
@@ -199,7 +228,7 @@ mod tests {
         let (mut queue, now) = (queue(&[("big", 100)]), Instant::now());
         queue.note_work(now);
         let (turns, wake_at) = queue.start(now);
-        assert_eq!((turns.len(), wake_at), (0, Some(now + REST)));
+        assert_eq!((turns.len(), wake_at, queue.after_rest(now, now)), (0, Some(now + REST), now + REST));
         queue.note_work(now + REST);
         assert_eq!(numbers(&queue.start(now + REST).0), [100]);
         assert_eq!(numbers(&queue.start(now + REST_INTERVAL).0), [101, 102, 103]);

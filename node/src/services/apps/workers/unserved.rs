@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::attachment::Service;
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::{Binding, SessionHead};
 use rekindle_statemachine::apps::successors::destination;
-use rekindle_statemachine::ids::Generation;
+use rekindle_statemachine::ids::{Generation, SessionId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -114,25 +114,32 @@ fn earlier_versions(cluster: &ClusterService) -> (Apps, Vec<RevisionId>) {
     (state.apps().clone(), earlier.map(|(id, _)| id).collect())
 }
 
-/// The `wanted` sessions that need a trial and would run if they had a worker, each with its app.
-pub(super) fn ready(
-    cluster: &ClusterService,
-    known: &Absences,
-    wanted: impl Fn(Generation) -> bool,
-) -> Vec<(String, Generation)> {
-    let (apps, ready) = {
-        let state = cluster.replica.state();
-        let is_affected = |revision: RevisionId| known.keys().any(|(absent, ..)| *absent == revision);
-        let affected = state.app_index().ready().filter(|(revision, _)| is_affected(*revision));
-        let ready: Vec<_> = affected.flat_map(|(_, sessions)| sessions).copied().collect();
-        if ready.is_empty() {
-            return Vec::new();
-        }
-        (state.apps().clone(), ready)
-    };
+/// The sessions of the absent revisions that would run if they had a worker.
+pub(super) fn ready(cluster: &ClusterService, known: &Absences) -> Vec<Generation> {
+    let state = cluster.replica.state();
+    let affected = state.app_index().ready().filter(|(revision, _)| is_affected(known, *revision));
+    affected.flat_map(|(_, sessions)| sessions).copied().collect()
+}
+
+/// Those of these sessions that belong to an absent revision.
+pub(super) fn named(cluster: &ClusterService, known: &Absences, ids: &[SessionId]) -> Vec<Generation> {
+    let state = cluster.replica.state();
+    let sessions = ids.iter().filter_map(|id| state.apps().find(id));
+    sessions.filter(|session| is_affected(known, session.revision)).map(|session| session.generation).collect()
+}
+
+fn is_affected(known: &Absences, revision: RevisionId) -> bool {
+    known.keys().any(|(absent, ..)| *absent == revision)
+}
+
+/// Those of these sessions that need a trial, each with its app.
+pub(super) fn due(cluster: &ClusterService, known: &Absences, sessions: Vec<Generation>) -> Vec<(String, Generation)> {
+    if sessions.is_empty() {
+        return Vec::new();
+    }
+    let apps = cluster.replica.state().apps().clone();
     let mut survey = Survey::new(cluster, &apps, known);
-    let sessions = ready.into_iter().filter(|session| wanted(*session)).filter_map(|session| apps.session(session));
-    let due = sessions.filter(|session| survey.is_due(session));
+    let due = sessions.into_iter().filter_map(|session| apps.session(session)).filter(|session| survey.is_due(session));
     due.map(|session| (apps.spec_of(session).app.clone(), session.generation)).collect()
 }
 

@@ -1,16 +1,18 @@
-//! Moves a session of a rollout to another revision in one entry.
+//! Moves sessions of a rollout to other revisions in one entry.
 //!
 //! A move wakes a waiting session, so that the new code can request its waits. That is unnecessary if the trial has shown that it
 //! requests those that the session already has.
 
-use super::{moves, reshaping};
+use super::{moves, reshaping, scheduling};
 pub use crate::apps::model::command::{Transfer, Upgrade};
+use crate::apps::model::session::offloaded::lost_record;
 use crate::apps::model::{AppCommand, AppSession, Change, Decision, Note, Phase, Record, Release, ReplayNote};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::placement::bindings;
 use crate::apps::rules::signals::waits::apply_note;
 use crate::apps::rules::supervision::cuts;
 use crate::cluster::features::{Feature, Level};
+use crate::encoding::bytes;
 use crate::ids::{EntryTime, Generation};
 use crate::reply::{AppReply, Refusal};
 
@@ -20,13 +22,13 @@ impl Transfer {
         let waits = waits.filter(|records| are_repeated(tried, records));
         let keeps_waiting = waits.is_some();
         let memos = waits.into_iter().flatten().filter(|record| renewed_memo(tried, record).is_some()).collect();
-        Transfer { upgrade, keeps_waiting, memos }
+        Transfer { upgrade, keeps_waiting, memos, host: None }
     }
 
     /// The commands that a cluster at this level accepts for it.
     pub fn commands(self, level: Level) -> Vec<AppCommand> {
         if level.has(Feature::Transfers) {
-            return vec![AppCommand::Transfer(Box::new(self))];
+            return vec![AppCommand::Transfer(vec![self])];
         }
         match self.upgrade {
             Upgrade::Adopt { adoption, rebind } => {
@@ -37,6 +39,11 @@ impl Transfer {
         }
     }
 
+    /// The bytes that it adds to an entry.
+    pub fn size(&self) -> usize {
+        bytes::encode(self).len()
+    }
+
     pub(crate) fn session(&self) -> Generation {
         match &self.upgrade {
             Upgrade::Adopt { adoption, .. } => adoption.session,
@@ -45,10 +52,20 @@ impl Transfer {
     }
 }
 
-pub(crate) fn apply(context: &mut ApplyContext<'_>, transfer: &Transfer) -> Result<AppReply, Refusal> {
+pub(crate) fn apply(context: &mut ApplyContext<'_>, transfers: &[Transfer]) -> AppReply {
+    let refusal = |transfer: &Transfer| Some((transfer.session(), apply_one(context, transfer).err()?));
+    let refusals: Vec<_> = transfers.iter().filter_map(refusal).collect();
+    if refusals.is_empty() { AppReply::Done } else { AppReply::Except(refusals) }
+}
+
+fn apply_one(context: &mut ApplyContext<'_>, transfer: &Transfer) -> Result<(), Refusal> {
     let generation = transfer.session();
+    let session = context.state.session(generation).ok_or(Refusal::Stale)?;
+    if session.past.loaded().is_none() {
+        return Err(lost_record(&session.id));
+    }
     // Whatever has concerned the session since its trial has made it ready, or has changed its epoch.
-    let was_waiting = context.state.session(generation).ok_or(Refusal::Stale)?.lifecycle.phase == Phase::Waiting;
+    let was_waiting = session.lifecycle.phase == Phase::Waiting;
     match &transfer.upgrade {
         Upgrade::Adopt { adoption, rebind } => {
             if let Some(rebind) = rebind {
@@ -70,7 +87,11 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, transfer: &Transfer) -> Resu
             }
         })?;
     }
-    Ok(AppReply::Done)
+    if transfer.host.is_some() && context.state.session(generation).is_some_and(|it| it.lifecycle.phase == Phase::Ready)
+    {
+        scheduling::wake(context, generation, transfer.host.as_ref())?;
+    }
+    Ok(())
 }
 
 /// The change with which a role notes that its current code has reached a wait.

@@ -195,12 +195,17 @@ impl Script {
             }
             "adopt" => AppCommand::Adopt(Box::new(self.adoption(session, arguments))),
             "transfer" => {
-                let upgrade = Upgrade::Adopt { adoption: self.adoption(session, arguments), rebind: None };
-                AppCommand::Transfer(Box::new(Transfer::new(
-                    upgrade,
-                    session,
-                    arguments.flag("same-waits").then(Vec::new),
-                )))
+                let (host, waits) =
+                    (arguments.word("on").map(|it| self.host(it)), arguments.flag("same-waits").then(Vec::new));
+                let (adoption, other) = (self.adoption(session, arguments), arguments.word("and"));
+                let transfer = |session: &AppSession| {
+                    let tried_at = (session.placement.epoch, session.revision);
+                    let adoption = Adoption { session: session.generation, tried_at, ..adoption.clone() };
+                    let upgrade = Upgrade::Adopt { adoption, rebind: None };
+                    Transfer { host: host.clone(), ..Transfer::new(upgrade, session, waits.clone()) }
+                };
+                let other = other.map(|id| transfer(self.session(&SessionId(id))));
+                AppCommand::Transfer(std::iter::once(transfer(session)).chain(other).collect())
             }
             "evolve" => self.evolve(session, arguments),
             "start-child" => {
