@@ -93,12 +93,17 @@ def pack(cluster: Scratch, names: list[str], file: Path) -> None:
             archive.add(cluster.directory / name, name, filter=_essential)
 
 
+def unpack(cluster: Scratch, commit: str, archives: Path) -> None:
+    """Prepares the cluster, and gives it the files of a release's archive in this directory."""
+    prepare(cluster, commit)
+    with tarfile.open(archives / f"{commit}.tar.xz") as archive:
+        archive.extractall(cluster.directory)
+
+
 def check(commit: str, binary: Path, *, encrypts: bool = False) -> list[str]:
     """Opens the archive of a release, completes its running session, and describes what went wrong."""
     with reserve_endpoint(), scratch(binary) as cluster:
-        prepare(cluster, commit)
-        with tarfile.open(DIRECTORY / f"{commit}.tar.xz") as archive:
-            archive.extractall(cluster.directory)
+        unpack(cluster, commit, DIRECTORY)
         if encrypts:
             cluster.cli("cluster", "key", "create", "key")
             cluster.environment["REKINDLE_KEY_FILE"] = str(cluster.directory / "key")

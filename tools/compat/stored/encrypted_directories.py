@@ -3,7 +3,6 @@
 Each archive has a key file that was rotated once, an erasure's receipt, and a killed node and agent with the sessions of `repair_sessions`.
 """
 
-import tarfile
 from pathlib import Path
 
 from ..scratch import LONG_LEASE, Scratch, scratch
@@ -35,9 +34,7 @@ def write(commit: str, binary: Path) -> None:
 def check(commit: str, binary: Path) -> list[str]:
     """Opens the archive of a release, completes its sessions at the newest level, and describes what went wrong."""
     with data_directories.reserve_endpoint(), scratch(binary) as cluster:
-        data_directories.prepare(cluster, commit)
-        with tarfile.open(DIRECTORY / f"{commit}.tar.xz") as archive:
-            archive.extractall(cluster.directory)
+        data_directories.unpack(cluster, commit, DIRECTORY)
         web = _start(cluster)
         cluster.raise_level()
         return [f"expected: {text}" for text, holds in repair_sessions.complete(cluster, web).items() if not holds]

@@ -5,7 +5,6 @@ The cluster `copy` was restored from `original`, and has erased the session `era
 """
 
 import shutil
-import tarfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -54,9 +53,7 @@ def write(commit: str, binary: Path) -> None:
 def check(commit: str, binary: Path) -> list[str]:
     """Takes both clusters through an upgrade, a rotation and an erasure, and describes what went wrong."""
     with data_directories.reserve_endpoint(), scratch(binary) as cluster:
-        data_directories.prepare(cluster, commit)
-        with tarfile.open(DIRECTORY / f"{commit}.tar.xz") as archive:
-            archive.extractall(cluster.directory)
+        data_directories.unpack(cluster, commit, DIRECTORY)
         blobs, holds = cluster.directory / "blobs", {}
         originals = set(blobs.glob("*-apps/*/*"))
         with _running(cluster, "copy", has_store=False):
