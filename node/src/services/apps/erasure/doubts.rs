@@ -119,7 +119,7 @@ async fn check_unrecorded(cluster: &ClusterService, ids: &[String]) -> Result<()
         if !suspects.is_empty() {
             return Err(doubt(
                 &format!("{subject}, and these blobs of other clusters may hold their values: {}", suspects.join(", ")),
-                "erase the sessions in the cluster from which this one was restored, or delete its directory if it is gone for good; \
+                "erase the sessions in the cluster from which this one was restored, or delete its directory if that cluster no longer exists; \
                  add --assume-gone if you have done so, and these blobs remain",
             ));
         }
