@@ -1,7 +1,8 @@
 """Provides the `loop.time()` of a replaying role. Other sessions and steps keep the real time.
 
 A replay fires recorded timers at once, so the role's clock is advanced by the skipped time, its *lead*. Each `Reading` records its lead.
-The lead is subtracted when another session or a step uses the reading, for example through a shared rate limiter.
+The lead is subtracted when another session uses the reading, for example through a shared rate limiter. The role's own steps see a reading
+as the role does, so that they can measure the time between two of them.
 
 When the replay ends, the role's clock returns to the real time, and its readings are shifted by the same amount. A plain float cannot be
 shifted, so the clock keeps its lead if the role has converted a reading to one, or has compared a reading with a later plain deadline.
@@ -14,9 +15,13 @@ import math
 import operator
 import time
 from collections.abc import Callable
+from contextvars import ContextVar
 from typing import Any
 
 from ...codecs import exact
+
+step_clock: ContextVar[ReplayClock | None] = ContextVar("rekindle_step_clock", default=None)
+"""Set in the code of a step whose role has a `ReplayClock`."""
 
 
 class ReplayClock:
@@ -45,6 +50,10 @@ class ReplayClock:
     def is_current(self) -> bool:
         """Whether the caller is the role that it belongs to."""
         return self._current() is self
+
+    def is_own(self) -> bool:
+        """Whether the caller is that role or one of its steps."""
+        return (self._current() or step_clock.get()) is self
 
     def read(self, now: float) -> float:
         """What `loop.time()` returns at `now`."""
@@ -75,7 +84,7 @@ class ReplayClock:
 
     def _plain(self, value: Any, seen: set[int]) -> Any:
         if isinstance(value, Reading) and value.clock is self:
-            return _stored(value) - (self.skipped if self.has_returned else value.lead) * value.is_time
+            return _stored(value) - (self.skipped - self.lead) * value.is_time
         if type(value) is tuple:
             items = tuple(self._plain(item, seen) for item in value)
             return value if all(map(operator.is_, items, value)) else items
@@ -182,7 +191,7 @@ class Reading(float):
         """What it means to the caller."""
         if not self.is_time:
             return _stored(self)
-        return _stored(self) - (self.clock.skipped - self.clock.lead if self.clock.is_current() else self.lead)
+        return _stored(self) - (self.clock.skipped - self.clock.lead if self.clock.is_own() else self.lead)
 
     def _compared_with(self, other: float) -> tuple[float, float]:
         """Both values. Notes if the role waits for a plain number."""
@@ -200,10 +209,11 @@ class Reading(float):
             return other._compared_with(self)[::-1]
         if other.clock is not clock:
             return _stored(self) - self.lead, _stored(other) - other.lead
-        return self._value(), other._value()
+        # This also holds in a thread that has no context, such as an executor's.
+        return _stored(self), _stored(other)
 
     def _derive(self, seconds: float, is_time: bool) -> float:
-        return Reading(seconds, self.clock, self.lead, is_time) if self.clock.is_current() and not self.clock.has_returned else seconds
+        return Reading(seconds, self.clock, self.lead, is_time) if self.clock.is_own() and not self.clock.has_returned else seconds
 
 
 def _is_time(number: object) -> bool:

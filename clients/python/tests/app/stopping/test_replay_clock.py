@@ -7,6 +7,7 @@ import statistics
 import threading
 import time
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 
@@ -193,6 +194,43 @@ def test_a_step_gets_readings_as_plain_numbers(make_provider):
         until(lambda: handle.status().status == "waiting")
         handle.send("end")
         assert handle.result(TIMEOUT) == [["float"] * 4, True]
+
+
+@pytest.mark.parametrize("first", ["reading", "reading and a copy", "copy"])
+def test_a_step_measures_a_replayed_sleep_with_the_readings_of_its_role(make_provider, first):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        now = asyncio.get_running_loop().time
+        began = float(now()) if first == "copy" else now()
+        runs.append(int(began) if first == "reading and a copy" else None)
+        await asyncio.sleep(HOUR if runs[1:] else 0.05)
+        ended = now()
+        await ctx.signal("end")
+        span = SimpleNamespace(began=began, ended=ended)
+        return [
+            await ctx.step("arguments", lambda began, ended: ended - began > HOUR / 2, began, ended),
+            await ctx.step("closure", lambda: ended > began + HOUR / 2),
+            await ctx.step("object", lambda span: span.ended - span.began > HOUR / 2, span),
+        ]
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().status == "waiting")
+        handle.send("end")
+        assert handle.result(TIMEOUT) == [True] * 3
+
+
+def test_code_outside_the_session_measures_a_replayed_sleep_between_two_readings(make_provider):
+    async def body(seconds):
+        now = asyncio.get_running_loop().time
+        began = now()
+        await asyncio.sleep(seconds)
+        return began, now()
+
+    began, ended = replayed(make_provider(evict_after=0.01), body)
+    assert ended - began > HOUR / 2
 
 
 def test_a_role_whose_serialiser_refuses_a_reading_gets_plain_numbers_after_its_crash(make_provider):
