@@ -111,19 +111,6 @@ def check_hedge(hedge: object) -> bool:
     return hedge
 
 
-def obstacle_to_hedging(*, is_idempotent: bool, is_readonly: bool, has_compensation: bool, has_limit: bool, has_timeout: bool) -> str | None:
-    """Why a step with these options cannot be hedged."""
-    if is_readonly:
-        return "a retry of a read-only step already starts a new attempt"
-    if not is_idempotent:
-        return "only a step with `idempotent=True` may run twice at once"
-    if has_compensation:
-        return "the slower attempt could take effect after the compensation; use `timeout=` instead"
-    if has_limit:
-        return "a second attempt would exceed its `limit`; use `timeout=` instead"
-    return "its timeout already ends an attempt that hangs" if has_timeout else None
-
-
 def _refuses(function: Callable[..., Any], keyword: str, follow_wrapped: bool = True) -> bool:
     try:
         inspect.signature(function, follow_wrapped=follow_wrapped).bind_partial(**{keyword: None})

@@ -17,6 +17,7 @@ from .roles import Reading
 from .worker.scope import role_context
 from .worker.steps import DirectCall, current_attempt, direct_call, signatures
 from .worker.steps.compensations import declare_reading
+from .worker.steps.hedging import obstacle_to_hedging
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -93,7 +94,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
         names = ", ".join(["name", *known, "limit", "limit_key", "readonly", "track_arguments", "varies", "heartbeat_timeout", "hedge"])
         raise UsageError(f"`rekindle.step` has no option `{unknown[0]}`; its options are {names}")
     if hedge:
-        reason = flow.obstacle_to_hedging(
+        reason = obstacle_to_hedging(
             is_idempotent=bool(options.get("idempotent")),
             is_readonly=readonly,
             has_compensation=options.get("compensate") is not None,

@@ -13,7 +13,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ... import flow
 from ...errors import UsageError, summary
 from .attempt import Attempt, Attempts
 from .call import Call
@@ -32,8 +31,21 @@ def watch(attempts: Attempts, first: Attempt, began: float) -> RetryWatch | None
     return None if _has_timeout(first.call) else RetryWatch(attempts, first)
 
 
+def obstacle_to_hedging(*, is_idempotent: bool, is_readonly: bool, has_compensation: bool, has_limit: bool, has_timeout: bool) -> str | None:
+    """Why a step with these options cannot be hedged."""
+    if is_readonly:
+        return "a retry of a read-only step already starts a new attempt"
+    if not is_idempotent:
+        return "only a step with `idempotent=True` may run twice at once"
+    if has_compensation:
+        return "the slower attempt could take effect after the compensation; use `timeout=` instead"
+    if has_limit:
+        return "a second attempt would exceed its `limit`; use `timeout=` instead"
+    return "its timeout already ends an attempt that hangs" if has_timeout else None
+
+
 def _obstacle(call: Call) -> str | None:
-    reason = flow.obstacle_to_hedging(
+    reason = obstacle_to_hedging(
         is_idempotent=call.idempotent,
         is_readonly=call.readonly,
         has_compensation=call.compensation is not None,
