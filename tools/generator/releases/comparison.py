@@ -17,6 +17,7 @@ from .outcomes import Outcome, describe
 from .recordings import Recording, RecordingError
 
 _LANES = 200
+_REPETITIONS = 4
 _ENDS = {"completed", "failed", "cancelled", "paused"}
 
 
@@ -60,19 +61,36 @@ def record(options: argparse.Namespace, binary: Path, app: Path, directory: Path
         print(f"nothing was recorded, because the scenarios {broken} did not complete\n  events: {directory}")
         return False
     release = Commands(program=binary).cli("--version").stdout.split()[1]
-    Recording(release, options.language, played).write(options.record)
+    Recording(release, options.language, played + _other_outcomes(played, options, binary, app, directory)).write(options.record)
     statuses = Counter(outcome.statuses["main"] for _, outcome in played)
     print(f"recorded {len(played)} programs on {release}: " + ", ".join(f"{n} {it}" for it, n in sorted(statuses.items())))
     return True
 
 
+def _other_outcomes(
+    played: list[tuple[Case, Outcome]], options: argparse.Namespace, binary: Path, app: Path, directory: Path
+) -> list[tuple[Case, Outcome]]:
+    """Repeats the programs that have paused, because one role's pause stops the others at a point that depends on timing."""
+    paused = [case for case, outcome in played if "paused" in outcome.statuses.values()]
+    others: list[tuple[Case, Outcome]] = []
+    for number in range(_REPETITIONS if paused else 0):
+        (own := directory / f"repetition-{number}").mkdir()
+        for run in zip(paused, _play(paused, options, binary, app, own)):
+            if run not in played and run not in others and _ENDS.issuperset(run[1].statuses.values()):
+                others.append(run)
+    return others
+
+
 def compare(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
     """Prints the differences that are not listed as intended. Returns whether there is none."""
     recording: Recording = options.recording
-    chosen = [(case, old) for case, old in recording.runs if not options.seeds or case.seed in options.seeds]
+    by_seed: dict[int, tuple[Case, list[Outcome]]] = {}
+    for case, old in recording.runs:
+        by_seed.setdefault(case.seed, (case, []))[1].append(old)
+    chosen = [it for seed, it in by_seed.items() if not options.seeds or seed in options.seeds]
     counts = Counter(equal=0, unlisted=0)
-    for (case, old), new in zip(chosen, _play([case for case, _ in chosen], options, binary, app, directory)):
-        if old == new:
+    for (case, (old, *others)), new in zip(chosen, _play([case for case, _ in chosen], options, binary, app, directory)):
+        if new in (old, *others):
             counts["equal"] += 1
         elif difference := intended.find(recording, case, old, new):
             counts[f"with {difference.name}"] += 1
