@@ -20,8 +20,10 @@ const SLOW_TRIAL: Duration = Duration::from_millis(100);
 const STALL_INTERVAL: Duration = Duration::from_millis(10);
 /// When a session works, waiting sessions get no trial for this long, which is enough for a short session.
 const REST: Duration = Duration::from_millis(10);
-/// The least time between the beginnings of two rests. Until then, each worker gets one trial at a time.
+/// The least time between the beginnings of two rests.
 const REST_INTERVAL: Duration = Duration::from_millis(30);
+/// For this long from the beginning of a rest, more work is likely, and each worker gets one trial at a time.
+const BUSY_PERIOD: Duration = Duration::from_millis(250);
 
 /// The sessions of one app that need a trial.
 #[derive(Default)]
@@ -101,13 +103,13 @@ impl TrialQueue {
 
     /// Notes that some session has just been started, woken or advanced.
     pub(super) fn note_work(&mut self, now: Instant) {
-        if !self.follows_rest(now) {
+        if !self.follows_rest(REST_INTERVAL, now) {
             self.rest_began = Some(now);
         }
     }
 
-    fn follows_rest(&self, now: Instant) -> bool {
-        self.rest_began.is_some_and(|began| now < began + REST_INTERVAL)
+    fn follows_rest(&self, within: Duration, now: Instant) -> bool {
+        self.rest_began.is_some_and(|began| now < began + within)
     }
 
     /// The end of the current rest.
@@ -123,7 +125,7 @@ impl TrialQueue {
     /// The trials that start now, and when to call this again unless one finishes first.
     pub(super) fn start(&mut self, now: Instant) -> (Vec<Turn>, Option<Instant>) {
         let (rest_ends, mut turns) = (self.rests_until(now), Vec::new());
-        let per_worker = if self.follows_rest(now) { 1 } else { TRIALS_PER_WORKER };
+        let per_worker = if self.follows_rest(BUSY_PERIOD, now) { 1 } else { TRIALS_PER_WORKER };
         let mut wake_at = None;
         for (app, AppLanes { urgent, background, workers }) in &mut self.apps {
             let own_window = (per_worker * *workers).clamp(1, MAX_WINDOW);
@@ -230,8 +232,11 @@ mod tests {
         let (turns, wake_at) = queue.start(now);
         assert_eq!((turns.len(), wake_at, queue.after_rest(now, now)), (0, Some(now + REST), now + REST));
         queue.note_work(now + REST);
-        assert_eq!(numbers(&queue.start(now + REST).0), [100]);
-        assert_eq!(numbers(&queue.start(now + REST_INTERVAL).0), [101, 102, 103]);
+        let (turns, _) = queue.start(now + REST);
+        assert_eq!(numbers(&turns), [100]);
+        queue.finish(&turns[0], now + REST_INTERVAL);
+        assert_eq!(numbers(&queue.start(now + REST_INTERVAL).0), [101]);
+        assert_eq!(numbers(&queue.start(now + BUSY_PERIOD).0), [102, 103, 104, 105]);
     }
 
     #[test]
