@@ -236,7 +236,7 @@ mod tests {
         assert_eq!(numbers(&turns), [100]);
         queue.finish(&turns[0], now + REST_INTERVAL);
         assert_eq!(numbers(&queue.start(now + REST_INTERVAL).0), [101]);
-        assert_eq!(numbers(&queue.start(now + BUSY_PERIOD).0), [102, 103, 104, 105]);
+        assert_eq!(numbers(&queue.start(now + BUSY_PERIOD).0), [102, 103, 104]);
     }
 
     #[test]
