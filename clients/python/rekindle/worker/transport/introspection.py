@@ -11,10 +11,11 @@ from contextvars import Context, ContextVar
 from types import CoroutineType, FrameType
 from typing import Any, NamedTuple, TypeVar
 
-from ...source_files import is_own
 
 T = TypeVar("T")
 
+_TRACERS = {"ddtrace", "elasticapm", "instana", "logfire", "newrelic", "opentelemetry", "sentry_sdk"}
+"""Their wrappers only pass a result on. Another library's may give it to the role in some other way."""
 _PRIMITIVE_MODULES = ("asyncio.locks", "asyncio.queues")
 
 
@@ -152,23 +153,19 @@ def is_bare_branch(task: Any) -> bool:
 
 
 def is_wrapped(task: Any) -> bool:
-    """Whether a library has put a coroutine of its own around the one for which the task was made."""
+    """Whether a tracer has put a coroutine of its own around the one for which the task was made."""
     return _first_frame(task) is not getattr(task.get_coro(), "cr_frame", None)
 
 
 def _first_frame(task: Any) -> FrameType | None:
-    """That of the task's coroutine. A library's coroutine that was handed another one stands for that, as the wrappers of tracers do."""
+    """That of the task's coroutine. A tracer's wrapper stands for the coroutine that it was handed."""
     frame: FrameType | None = getattr(task.get_coro(), "cr_frame", None)
-    while frame is not None and _is_third_party(frame.f_globals.get("__name__", "")):
+    while frame is not None and frame.f_globals.get("__name__", "").partition(".")[0] in _TRACERS:
         handed = {value for value in frame.f_locals.values() if type(value) is CoroutineType}
         if len(handed) != 1:
             break
         frame = handed.pop().cr_frame
     return frame
-
-
-def _is_third_party(module: str) -> bool:
-    return module.partition(".")[0] not in ("asyncio", "rekindle") and module in sys.modules and not is_own(sys.modules[module])
 
 
 def _shielded_by(future: Any) -> object:

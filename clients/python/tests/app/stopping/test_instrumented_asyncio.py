@@ -3,6 +3,7 @@
 import asyncio
 import subprocess
 import sys
+import types
 import uuid
 from asyncio import as_completed
 
@@ -65,15 +66,20 @@ async def kept(results, work):
     results.append(await work)
 
 
+# The same helper, as an installed library would have it.
+kept_by_library = types.FunctionType(kept.__code__, vars(pytest))
+
+
 @pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
-@pytest.mark.parametrize(("is_kept", "listed"), [(False, []), (True, [("book", "unreceived")])])
-def test_a_cancelled_gather_compensates_through_the_wrapper_of_a_tracer_but_not_of_the_app(provider, is_kept, listed):
-    results, cancelled = [], []
+@pytest.mark.parametrize("keep", [None, kept, kept_by_library], ids=["tracer", "app", "library"])
+def test_a_cancelled_gather_compensates_only_through_the_wrapper_of_a_tracer(provider, keep):
+    results, cancelled, is_kept = [], [], keep is not None
+    listed = [("book", "unreceived")] * is_kept
 
     @provider.app.workflow
     async def flow(ctx):
         patch_asyncio()
-        both = asyncio.gather(kept(results, book()) if is_kept else book(), provider.do("slow"))
+        both = asyncio.gather(keep(results, book()) if is_kept else book(), provider.do("slow"))
         await ctx.signal("cancel")
         both.cancel()
         cancelled.append(await asyncio.wait([both]))
