@@ -141,6 +141,7 @@ fn ledger(
     Box::new(LedgerInfo {
         extended: true,
         priority: identity.priority,
+        remaining_ms: env.remaining_ms().filter(|_| env.rules.skipped_waits),
         stops: env.rules.stops,
         links: env.rules.links,
         posts: env.rules.outgoing_signals,

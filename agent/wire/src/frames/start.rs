@@ -73,6 +73,9 @@ pub struct LedgerInfo {
     /// That of the session. Set from feature level 11 on.
     #[serde(skip_serializing_if = "is_default")]
     pub priority: Option<i32>,
+    /// The time until the session or an ancestor times out. Set from feature level 11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub remaining_ms: Option<u64>,
     /// The number of `elapsed` frames in the replay. The instance may send `elapse` and `stalled` only if this is set.
     #[serde(skip_serializing_if = "is_default")]
     pub firings: Option<usize>,

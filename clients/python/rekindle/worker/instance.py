@@ -67,6 +67,8 @@ class Instance:
         run.reading = self._app.compensate_with or host.app.compensate_with
         run.inherits_priority = bool(self._app.inherit_priority)
         self.steps = StepTable(self._app.cancel_grace_ms)
+        if run.has_ledger and "remaining_ms" in run.start["ledger"]:
+            self.steps.session_deadline = time.monotonic() + run.start["ledger"]["remaining_ms"] / 1000
         run.step_requests = self.steps.pending.keys()
         self.seen = (1 if checkpoint is None else 2) + len(adopted)
         self._answers: deque[tuple[str, Header, Body]] = deque()

@@ -49,7 +49,7 @@ class StepTable:
         self.has_new_outcome = False
         self.opaque_calls: dict[str, signatures.OpaqueCall] = {}
         self.session_deadline: float | None = None
-        """That of the latest attempt."""
+        """As the start or the latest attempt has shown it."""
         self.forecast: Forecast | None = None
         self.unconfirmed: Grant | None = None
         """Of an outcome with which the role has continued, and which the agent may not have."""

@@ -163,3 +163,24 @@ def test_a_working_task_is_dropped_before_its_session_times_out(make_provider, m
     with provider.serve() as client:
         status, listed = provider.end(client.start(flow, timeout=10 * TIMEOUT))
     assert (status, ("beats", "failed") in listed) == ("completed", True)
+
+
+def test_a_role_without_steps_drops_a_sleeping_cleanup_before_its_session_times_out(make_provider, monkeypatch):
+    monkeypatch.setattr(survivors, "_RESERVED_PERIODS", 10 * TIMEOUT / GRACE)
+    monkeypatch.setattr(survivors, "_WORKING_PERIODS", 1_000_000)
+    provider = make_provider(cancel_grace=0.01)
+
+    async def watches():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(20 * TIMEOUT)
+
+    @provider.app.workflow
+    async def flow(ctx):
+        task = asyncio.ensure_future(watches())
+        await ctx.sleep(0.01)
+        assert not task.done()
+
+    with provider.serve() as client:
+        assert provider.end(client.start(flow, timeout=10 * TIMEOUT)) == ("completed", [("watches", "failed")])
