@@ -24,6 +24,8 @@ pub enum UserFile {
     Private,
     /// Source code. A symlink is followed, and a new file has the usual mode. It is written in place if it cannot be replaced.
     Source,
+    /// Like `Source`, but an unchanged file is not written, so that tools which compare modification times rebuild nothing.
+    ChangedSource,
     /// A result that may hold secrets. A symlink is replaced, and a new file is private.
     Output,
 }
@@ -40,8 +42,7 @@ pub fn rewrite(path: &Path, text: &str, kind: UserFile) -> io::Result<()> {
     };
     let before = read(&target, MAX_EDITED_BYTES, Links::Refused).unwrap_or_default();
     let bytes = in_style_of(&before, text);
-    if bytes == before && existing.is_some() {
-        // Tools that compare modification times have nothing to rebuild.
+    if kind == UserFile::ChangedSource && bytes == before && existing.is_some() {
         return Ok(());
     }
     let replace = || {
@@ -187,6 +188,19 @@ mod tests {
         rewrite(&soft, "3", UserFile::Source).expect("written");
         rewrite(&soft, "4", UserFile::Output).expect("written");
         assert_eq!([file, hard, soft].map(|path| fs::read_to_string(path).expect("it is there")), ["3", "3", "4"]);
+    }
+
+    #[test]
+    fn equal_text_renews_the_modification_time_only_of_a_source() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("roles.py");
+        fs::write(&path, "pass").expect("writable");
+        File::open(&path).and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH)).expect("writable");
+        for (kind, is_renewed) in [(UserFile::ChangedSource, false), (UserFile::Source, true)] {
+            rewrite(&path, "pass", kind).expect("writable");
+            let modified = fs::metadata(&path).and_then(|it| it.modified()).expect("a time");
+            assert_eq!(modified > SystemTime::UNIX_EPOCH, is_renewed);
+        }
     }
 
     #[test]

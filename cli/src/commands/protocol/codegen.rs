@@ -50,7 +50,7 @@ pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
         return output.value(&Written { file, code: Some(code) }, |written| written.code.clone().unwrap_or_default());
     };
     let file = folder.join(file);
-    rekindle_files::rewrite(&file, &code, rekindle_files::UserFile::Source)
+    rekindle_files::rewrite(&file, &code, rekindle_files::UserFile::ChangedSource)
         .with_context(|| format!("cannot write {}", file.display()))?;
     output.value(&Written { file, code: None }, |written| written.file.display().to_string())
 }
