@@ -91,7 +91,8 @@ async fn children(client: &Client, parents: &[v1::AppSession]) -> Result<Vec<v1:
     let mut children = Vec::new();
     for child in candidates(client, parents, &mut timelines).await? {
         let mut is_child = false;
-        if let Some(provenance) = &child.provenance {
+        // A step may have started it through a client, with that label.
+        if let Some(provenance) = child.provenance.as_ref().filter(|it| !it.ancestors.is_empty()) {
             let parent = provenance.ancestors.first().filter(|_| !provenance.is_fork);
             is_child = parent.is_some_and(|parent| generations.contains(&parent.generation));
         } else if let Some(label) = child.labels.get(PARENT_LABEL) {

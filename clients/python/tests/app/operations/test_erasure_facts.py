@@ -34,6 +34,18 @@ def test_labels_neither_add_a_relative_nor_hide_one(site):
     assert site.read("parent") == site.read("forked_from") == 3
 
 
+def test_a_job_that_a_client_starts_for_a_session_is_named_by_its_erasure_and_deleted_with_it(site):
+    site.deploy(PARCELS.with_name("family.py"))
+    with site.client() as client:
+        visit = client.start("family.visit", "ada", id="visit")
+        client.start("family.nest", ("ada", 0), id="job", labels={"parent": "visit"}).result(TIMEOUT)
+        visit.send("leave")
+        visit.result(TIMEOUT)
+    receipt = site.json("session", "erase", "visit")
+    assert list(receipt["copies"]) == ["job"] and site.read("job") == "ada"
+    assert "job" in site.json("session", "delete", "visit", "--descendants")["descendants"]
+
+
 def test_the_large_inputs_of_other_runs_and_of_retried_starts_do_not_stay(site):
     site.complete("measure", "table", "ivy" * (LARGE_BYTES // 3), labels={"person": "ivy"})
     site.complete("measure", "table", "joe" * (LARGE_BYTES // 3), reuse="finished")

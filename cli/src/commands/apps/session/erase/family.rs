@@ -52,8 +52,9 @@ impl Family {
         let named: BTreeSet<&str> = ids.iter().filter(|_| labels.is_empty()).map(String::as_str).collect();
         let runs = named.iter().map(|id| ((*id).to_owned(), vec![(0..=u64::MAX, Some(0))])).collect();
         let mut family = Family { runs, ..Family::default() };
-        let sessions =
-            oldest_first(client, |it| is_root(it) || source(it).is_some() || unnumbered(it).is_some()).await?;
+        let is_related =
+            |it: &AppSession| source(it).is_some() || unnumbered(it).is_some() || it.labels.contains_key(PARENT_LABEL);
+        let sessions = oldest_first(client, |it| is_root(it) || is_related(it)).await?;
         for session in &sessions {
             let (id, started) = (&session.id, session.started_ms);
             let inherited = family.level_of_ancestors(client, session, &named, &sessions).await?.map(|level| level + 1);
@@ -75,7 +76,10 @@ impl Family {
             if let Some(former) = source(session).filter(|it| level.is_none() && ids.contains(*it) && !is_known(it)) {
                 family.copies.insert(id.clone(), format!("values of a deleted run of {former}, whose labels are lost"));
             }
-            let Some(level) = level else { continue };
+            let Some(level) = level else {
+                family.name_if_labelled(session);
+                continue;
+            };
             family.unproven.remove(id);
             family.left.remove(id);
             if let Some(source) = source(session).filter(|_| inherited.is_none()) {
@@ -145,6 +149,15 @@ impl Family {
             }
         }
         Ok(false)
+    }
+
+    /// Names a session that a client has started during an erased one, with that as its `parent`. A step may have passed values to it.
+    fn name_if_labelled(&mut self, session: &AppSession) {
+        let Some(parent) = session.labels.get(PARENT_LABEL).filter(|_| source(session).is_none()) else { return };
+        let was_running = |it: &AppSession| (it.started_ms..=it.finished_ms).contains(&session.started_ms);
+        if self.levels.values().flatten().any(|it| it.id == *parent && was_running(it)) {
+            self.name(session, parent, false);
+        }
     }
 
     fn name(&mut self, session: &AppSession, source: &str, may_descend: bool) {
