@@ -43,6 +43,7 @@ class Messages(Base):
         Raises:
             PayloadError: The payload cannot be encoded or exceeds 256 MiB.
         """
+        payload = self._run.without_readings(payload)
         encoded = codecs.check_size(plain.encode_message(payload), "the message", codecs.MESSAGE_BYTES)
         await self._send_encoded(to, label, encoded)
 

@@ -20,7 +20,7 @@ class Outputs(Base):
     async def output(self, value: Any) -> None:
         """Emits a value exactly once. Clients see it when no failure can undo it."""
         run = self._enter("output")
-        encoded = codecs.check_size(codecs.encode(value), "the output")
+        encoded = codecs.check_size(codecs.encode(run.without_readings(value)), "the output")
         run.progress.note_call()
         run.recorded.outputs -= 1
         await run.credit.emit('"type":"output"', encoded, run.tasks.is_concurrent)

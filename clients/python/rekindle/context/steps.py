@@ -188,6 +188,7 @@ class Steps(Base):
             UnknownSession: The session has finished, or is neither a child nor within the reach of this one's tokens.
             InvalidRequest: It cannot receive this signal.
         """
+        payload = self._run.without_readings(payload)
         encoded = codecs.join(codecs.check_size(codecs.encode(payload), "a signal", codecs.LOGGED_BYTES))
         address = {"session": session, "name": name, "role": role or "", "content_type": encoded[0]}
         await self._post("send_signal", f"signal {name}" + (f" to {role}" if role else ""), address, bytes(encoded[1]), payload)

@@ -445,7 +445,7 @@ class Instance:
         if role is not self._app.first_role:
             return _NO_VALUE
         try:
-            return codecs.check_size(codecs.encode(value), "it")
+            return codecs.check_size(codecs.encode(self.run.without_readings(value)), "it")
         except PayloadError as error:
             raise TerminalError(f"the result of role `{role.name}` cannot be saved: {error}") from None
 

@@ -7,10 +7,12 @@ as the role does, so that they can measure the time between two of them.
 When the replay ends, the role's clock returns to the real time, and its readings are shifted by the same amount. A plain float cannot be
 shifted, so the clock keeps its lead if the role has converted a reading to one, or has compared a reading with a later plain deadline.
 C code copies a float without calling its methods, so the clock also keeps its lead if a reading is freed without having been used.
+So it does if the role holds a reading minus a plain float, which may be a time or a duration.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import math
 import operator
 import time
@@ -39,6 +41,8 @@ class ReplayClock:
         self.has_returned = False
         self.readings = 0
         """How many of its readings are alive."""
+        self.ambiguous = 0
+        """How many of those may be durations."""
         self.latest: float | None = None
         """The last reading since it has returned."""
 
@@ -71,16 +75,21 @@ class ReplayClock:
 
     def finish(self) -> None:
         """Precedes the first answer or timer that is not replayed."""
+        self.has_plain_times |= self.ambiguous > 0
         self.is_finished, self.has_returned = True, not (self.has_plain_times and self.skipped)
         if not self.has_returned:
             self.warn()
 
     def plain_arguments(self, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        """Replaces its readings in a step's arguments, because some serialisers refuse them. Lists and dicts are changed in place."""
+        """Replaces its readings in a step's arguments, because some serialisers refuse them."""
         if not self.readings:
             return arguments, keywords
         seen: set[int] = set()
         return self._plain(arguments, seen), {name: self._plain(value, seen) for name, value in keywords.items()}
+
+    def plain(self, value: Any) -> Any:
+        """Replaces its readings in a value, because C code would not shift them. Lists, dicts and dataclasses are changed in place."""
+        return self._plain(value, set()) if self.readings else value
 
     def _plain(self, value: Any, seen: set[int]) -> Any:
         if isinstance(value, Reading) and value.clock is self:
@@ -88,6 +97,8 @@ class ReplayClock:
         if type(value) is tuple:
             items = tuple(self._plain(item, seen) for item in value)
             return value if all(map(operator.is_, items, value)) else items
+        if dataclasses.is_dataclass(type(value)):
+            self._plain(getattr(value, "__dict__", None), seen)
         # While the clock is ahead, the role still needs its own readings.
         if type(value) in (list, dict) and self.has_returned and id(value) not in seen:
             seen.add(id(value))
@@ -128,7 +139,7 @@ def _conversion(convert: Callable[..., Any]) -> Callable[..., Any]:
 class Reading(float):
     """A time that a replaying role has read, or has derived from one.
 
-    Subtracting a plain number gives a time or a duration. That result has no `is_time`, and counts as a time only as a timer's deadline
+    Subtracting a plain float gives a time or a duration. That result has no `is_time`, and counts as a time only as a timer's deadline
     or beside a reading.
     """
 
@@ -146,10 +157,12 @@ class Reading(float):
         self = super().__new__(cls, seconds)
         self.clock, self.lead, self.is_time, self.is_used = clock, lead, is_time, False
         clock.readings += 1
+        clock.ambiguous += not is_time
         return self
 
     def __del__(self) -> None:
         self.clock.readings -= 1
+        self.clock.ambiguous -= not self.is_time
         if self.is_time and not (self.is_used or self.clock.is_finished):
             self.clock.has_plain_times = True
 
@@ -174,7 +187,8 @@ class Reading(float):
     def __sub__(self, other: float) -> float:
         if _is_time(other) or other is self.clock.latest:
             return float(operator.sub(*self._compared_with(other)))
-        return self._derive(self._value() - float(other), is_time=False) if isinstance(other, int | float) else NotImplemented
+        is_time = self.is_time and isinstance(other, int)
+        return self._derive(self._value() - float(other), is_time) if isinstance(other, int | float) else NotImplemented
 
     def __rsub__(self, other: float) -> float:
         if not isinstance(other, int | float):

@@ -2,6 +2,8 @@
 
 import asyncio
 import copy
+import dataclasses
+import json
 import marshal
 import statistics
 import threading
@@ -141,7 +143,18 @@ def start_in_a_sum(now):
     return lambda: total + now() > HOUR / 2
 
 
-@pytest.mark.parametrize("begin", [deadline_in_a_model, start_in_a_timedelta, start_in_a_sum])
+def deadline_with_a_margin(now, margin=5):
+    deadline = now() + HOUR / 2 - margin
+    return lambda: now() + 60 > deadline
+
+
+def deadline_with_a_fractional_margin(now):
+    return deadline_with_a_margin(now, 0.5)
+
+
+@pytest.mark.parametrize(
+    "begin", [deadline_in_a_model, start_in_a_timedelta, start_in_a_sum, deadline_with_a_margin, deadline_with_a_fractional_margin]
+)
 def test_a_copy_of_a_reading_measures_a_replayed_sleep_after_the_replay(make_provider, begin):
     async def body(seconds):
         is_late = begin(asyncio.get_running_loop().time)
@@ -220,6 +233,38 @@ def test_a_step_measures_a_replayed_sleep_with_the_readings_of_its_role(make_pro
         until(lambda: handle.status().status == "waiting")
         handle.send("end")
         assert handle.result(TIMEOUT) == [True] * 3
+
+
+@dataclasses.dataclass
+class Span:
+    began: float
+    ended: float
+
+
+def test_readings_from_both_sides_of_a_replay_keep_their_order_when_they_are_encoded(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def is_ordered(ctx, times):
+        return times[0] <= times[1]
+
+    @provider.app.workflow
+    async def flow(ctx):
+        now = asyncio.get_running_loop().time
+        runs.append(None)
+        await asyncio.sleep(HOUR if runs[1:] else 0.05)
+        began = now()
+        await ctx.signal("end")
+        dumped = await ctx.step("dump", lambda span: json.dumps(vars(span)), Span(began, now()))
+        return {"began": began, "ended": now(), "dumped": dumped, "child": await ctx.call(is_ordered, [began, now()])}
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().status == "waiting")
+        handle.send("end")
+        result = handle.result(TIMEOUT)
+    dumped = json.loads(result["dumped"])
+    assert (result["began"] <= result["ended"], dumped["began"] <= dumped["ended"], result["child"]) == (True, True, True)
 
 
 def test_code_outside_the_session_measures_a_replayed_sleep_between_two_readings(make_provider):
