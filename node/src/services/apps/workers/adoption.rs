@@ -251,3 +251,52 @@ async fn plan(
 fn is_passed(finding: &Finding) -> bool {
     matches!(finding, Finding::Compatible | Finding::Changed(_) | Finding::Unverified(_))
 }
+
+#[cfg(test)]
+mod tests {
+    use rekindle_statemachine::apps::command::Move;
+    use rekindle_statemachine::ids::{Epoch, SessionId};
+
+    use super::*;
+
+    /// A session whose transfer has about this size.
+    fn passed(session: u64, bytes: usize) -> Passed {
+        let (id, session, tried_at) = (SessionId(session.to_string()), Generation(session), (Epoch(1), RevisionId(1)));
+        let upgrade = Upgrade::Move(Move {
+            id: id.clone(),
+            tried_at: (session, tried_at.0, tried_at.1),
+            revision: RevisionId(2),
+            network: None,
+            places: Vec::new(),
+            versions: BTreeMap::new(),
+            resize: None,
+            doubt: "x".repeat(bytes),
+        });
+        let transfer = Transfer { upgrade, keeps_waiting: true, memos: Vec::new(), host: None };
+        let failure = Stranded {
+            app: "shop".to_owned(),
+            id,
+            tried_at,
+            target: (RevisionId(2), Binding::default()),
+            reason: String::new(),
+            differs: false,
+            halt: None,
+            failed: Instant::now(),
+            retry_delay: INITIAL_RETRY_DELAY,
+        };
+        let attempt = Attempt { session, failure, is_first: true };
+        Passed { attempt, commands: vec![AppCommand::Transfer(vec![transfer])], finding: Finding::Compatible }
+    }
+
+    #[test]
+    fn transfers_share_an_entry_until_it_is_full() {
+        let sizes = [0, MAX_JOINED_BYTES / 2, MAX_JOINED_BYTES / 2, 0, 2 * MAX_JOINED_BYTES, 0];
+        let mut moves: Vec<_> = (1..).zip(sizes).map(|(session, bytes)| passed(session, bytes)).collect();
+        let mut entries: Vec<Vec<u64>> = Vec::new();
+        for (sessions, command) in joined(&mut moves) {
+            assert!(matches!(command, AppCommand::Transfer(transfers) if transfers.len() == sessions.len()));
+            entries.push(sessions.iter().map(|session| session.0).collect());
+        }
+        assert_eq!(entries, [vec![1, 2], vec![3, 4], vec![5], vec![6]]);
+    }
+}
