@@ -176,6 +176,15 @@ class Reading(float):
     __mul__ = __rmul__ = _conversion(operator.mul)
     __truediv__, __floordiv__ = _conversion(operator.truediv), _conversion(operator.floordiv)
     __lt__, __le__, __gt__, __ge__ = map(_comparison, (operator.lt, operator.le, operator.gt, operator.ge))
+    __hash__ = float.__hash__
+
+    def __eq__(self, other: object) -> bool:
+        """It also equals the shifted copy that a step has got."""
+        is_equal = float.__eq__(self, other)
+        return True if is_equal is False and type(other) is float and self._value() == other else is_equal
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
 
     def __add__(self, other: float) -> float:
         if _is_time(other) and not self.is_time:

@@ -224,6 +224,7 @@ def test_a_step_measures_a_replayed_sleep_with_the_readings_of_its_role(make_pro
         span = SimpleNamespace(began=began, ended=ended)
         return [
             await ctx.step("arguments", lambda began, ended: ended - began > HOUR / 2, began, ended),
+            await ctx.step("echo", lambda value: value, ended) == ended,
             await ctx.step("closure", lambda: ended > began + HOUR / 2),
             await ctx.step("object", lambda span: span.ended - span.began > HOUR / 2, span),
         ]
@@ -232,7 +233,7 @@ def test_a_step_measures_a_replayed_sleep_with_the_readings_of_its_role(make_pro
         handle = client.start(flow)
         until(lambda: handle.status().status == "waiting")
         handle.send("end")
-        assert handle.result(TIMEOUT) == [True] * 3
+        assert handle.result(TIMEOUT) == [True] * 4
 
 
 @dataclasses.dataclass
@@ -245,10 +246,6 @@ def test_readings_from_both_sides_of_a_replay_keep_their_order_when_they_are_enc
     provider, runs = make_provider(evict_after=0.01), []
 
     @provider.app.workflow
-    async def is_ordered(ctx, times):
-        return times[0] <= times[1]
-
-    @provider.app.workflow
     async def flow(ctx):
         now = asyncio.get_running_loop().time
         runs.append(None)
@@ -256,15 +253,16 @@ def test_readings_from_both_sides_of_a_replay_keep_their_order_when_they_are_enc
         began = now()
         await ctx.signal("end")
         dumped = await ctx.step("dump", lambda span: json.dumps(vars(span)), Span(began, now()))
-        return {"began": began, "ended": now(), "dumped": dumped, "child": await ctx.call(is_ordered, [began, now()])}
+        await ctx.output({"began": began, "ended": now()})
+        return {"began": began, "ended": now(), "dumped": dumped}
 
     with provider.serve() as client:
         handle = client.start(flow)
         until(lambda: handle.status().status == "waiting")
         handle.send("end")
-        result = handle.result(TIMEOUT)
-    dumped = json.loads(result["dumped"])
-    assert (result["began"] <= result["ended"], dumped["began"] <= dumped["ended"], result["child"]) == (True, True, True)
+        result = handle.result(TIMEOUT, or_paused=True)
+        spans = [result, json.loads(result["dumped"]), *handle.outputs()]
+    assert [span["began"] <= span["ended"] for span in spans] == [True] * 3
 
 
 def test_code_outside_the_session_measures_a_replayed_sleep_between_two_readings(make_provider):
