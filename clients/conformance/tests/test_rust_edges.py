@@ -5,7 +5,7 @@ import urllib.error
 import pytest
 from suites import LANGUAGES, post, reaches, result
 
-from tools.cluster import TIMEOUT, until
+from tools.cluster import until
 
 
 @pytest.fixture
@@ -24,7 +24,7 @@ def is_refused(url, body):
 
 def test_a_web_callback_takes_the_first_good_delivery(cluster, app):
     handle = cluster.admin.start(f"{app}.hook")
-    url = handle.query(wait=TIMEOUT)
+    url = until(handle.query)
     until(lambda: is_refused(url, b"1"))
     until(lambda: is_refused(f"{url}?signed", b"[]"))
     post(f"{url}?signed", b"2")

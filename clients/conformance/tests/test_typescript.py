@@ -300,7 +300,7 @@ def test_a_map_escapes_formulas_and_keeps_its_output_if_every_item_fails(cluster
 
 def test_a_web_callback_outlasts_requests_that_it_refuses(cluster):
     handle = cluster.admin.start(cluster.deploy(str(APPS / "workflows.ts")) + ".webhook")
-    url = handle.query(wait=TIMEOUT)
+    url = until(handle.query)
     for query, body in [("forged", b"1"), ("signed", b'"many"')]:
         with pytest.raises(urllib.error.HTTPError, match="400"):
             post(f"{url}?{query}", body)

@@ -16,7 +16,7 @@ def app(cluster, language):
 
 def test_a_callback_a_child_and_an_approval_survive_a_crash(cluster, app, tmp_path):
     handle = cluster.admin.start(f"{app}.refund", str(tmp_path))
-    url = handle.query(wait=TIMEOUT)
+    url = until(handle.query)
     assert reaches(handle, "waiting").labels == {"kind": "refund"}
     post(url, b"21")
     [question] = until(lambda: [it for it in handle.status().questions if it.label == "approve"])

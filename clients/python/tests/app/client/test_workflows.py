@@ -194,7 +194,7 @@ def test_the_http_api_talks_to_a_session(cluster, tmp_path):
 
 def test_a_callback_needs_no_token_and_counts_once(client):
     handle = client.start(store.webhook, False, id="hook/1")
-    url = handle.query(wait=TIMEOUT)
+    url = until(handle.query)
     assert http(url[:-4] + "forged", {"rows": 1})[1]["code"] == "UNKNOWN_CALLBACK"
     assert http(url, {"rows": 2}) == (204, None)
     assert http(url, {"rows": 3})[0] == 404
