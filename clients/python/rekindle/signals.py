@@ -57,7 +57,7 @@ class Request(Generic[T]):
 
         With `deterministic=False`, that is at the role's next `ctx.checkpoint`, or when it returns.
         """
-        self._answer(_encode(value, "the reply"), None)
+        self._answer(_encode(self._context._run.without_readings(value), "the reply"), None)
 
     async def reject(self, reason: str) -> None:
         """Makes the client's call raise `InvalidRequest` with this reason."""
@@ -308,7 +308,8 @@ class Signals:
             PayloadError: The value cannot be encoded or exceeds 512 KiB.
         """
         run = self._enter_signals("publish")
-        await run.credit.emit('"type":"publish"', _encode(value, "the published value"), run.tasks.is_concurrent)
+        encoded = _encode(run.without_readings(value), "the published value")
+        await run.credit.emit('"type":"publish"', encoded, run.tasks.is_concurrent)
 
     def label(self, key: str, value: object) -> Awaitable[None]:
         """Sets a label by which `client.list` and `session list` find the session. Awaiting the call is optional."""

@@ -33,7 +33,7 @@ class Outputs(Base):
         run = self._run
         if run.resources.lease is not None and asyncio.get_running_loop() is not run.loop:
             return await loops.run_on(run.loop, lambda: self.stream(value))
-        encoded = codecs.check_size(codecs.encode(value), "the streamed value", codecs.LOGGED_BYTES)
+        encoded = codecs.check_size(codecs.encode(run.without_readings(value)), "the streamed value", codecs.LOGGED_BYTES)
         fields = '"type":"stream"'
         if (attempt := current_attempt.get()) is None:
             # The agent does not record it, so it does not show that a restored role has passed its checkpoint.

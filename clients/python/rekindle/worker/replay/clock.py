@@ -97,8 +97,12 @@ class ReplayClock:
         if type(value) is tuple:
             items = tuple(self._plain(item, seen) for item in value)
             return value if all(map(operator.is_, items, value)) else items
-        if dataclasses.is_dataclass(type(value)):
-            self._plain(getattr(value, "__dict__", None), seen)
+        if dataclasses.is_dataclass(type(value)) and id(value) not in seen:
+            seen.add(id(value))
+            for field in dataclasses.fields(value):
+                item = getattr(value, field.name, None)
+                if self.has_returned and (plain := self._plain(item, seen)) is not item:
+                    object.__setattr__(value, field.name, plain)
         # While the clock is ahead, the role still needs its own readings.
         if type(value) in (list, dict) and self.has_returned and id(value) not in seen:
             seen.add(id(value))

@@ -242,6 +242,12 @@ class Span:
     ended: float
 
 
+@dataclasses.dataclass(slots=True, frozen=True)
+class SlottedSpan:
+    began: float
+    ended: float
+
+
 def test_readings_from_both_sides_of_a_replay_keep_their_order_when_they_are_encoded(make_provider):
     provider, runs = make_provider(evict_after=0.01), []
 
@@ -254,15 +260,19 @@ def test_readings_from_both_sides_of_a_replay_keep_their_order_when_they_are_enc
         await ctx.signal("end")
         dumped = await ctx.step("dump", lambda span: json.dumps(vars(span)), Span(began, now()))
         await ctx.output({"began": began, "ended": now()})
+        await ctx.output(SlottedSpan(began, now()))
+        await ctx.publish({"began": began, "ended": now()})
+        await (await ctx.request("span")).reply({"began": began, "ended": now()})
         return {"began": began, "ended": now(), "dumped": dumped}
 
     with provider.serve() as client:
         handle = client.start(flow)
         until(lambda: handle.status().status == "waiting")
         handle.send("end")
+        spans = [handle.request("span"), handle.query()]
         result = handle.result(TIMEOUT, or_paused=True)
-        spans = [result, json.loads(result["dumped"]), *handle.outputs()]
-    assert [span["began"] <= span["ended"] for span in spans] == [True] * 3
+        spans += [result, json.loads(result["dumped"]), *handle.outputs()]
+    assert [span["began"] <= span["ended"] for span in spans] == [True] * 6
 
 
 def test_code_outside_the_session_measures_a_replayed_sleep_between_two_readings(make_provider):
