@@ -245,7 +245,8 @@ compare-previous: build venv $(REKINDLE_PREVIOUS)
 	mkdir -p $(PREVIOUS) && git archive $(PREVIOUS_COMMIT) clients/python | tar -x -C $(PREVIOUS)
 	$(IN_VENV) python -m tools.generator $(REKINDLE_PREVIOUS) --python-sdk $(PREVIOUS)/clients/python --programs $(PROGRAMS) \
 	    --record $(PREVIOUS)/outcomes.json.xz
-	$(IN_VENV) python -m tools.generator $(TARGET)/debug/rekindle --compare $(PREVIOUS)/outcomes.json.xz
+	$(IN_VENV) python -m tools.generator $(TARGET)/debug/rekindle --compare $(PREVIOUS)/outcomes.json.xz \
+	    --previous $(REKINDLE_PREVIOUS) $(PREVIOUS)/clients/python
 
 $(PREVIOUS)/target/debug/rekindle:
 	mkdir -p $(PREVIOUS)

@@ -6,6 +6,7 @@ import argparse
 import asyncio
 import warnings
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 
 from tools.cluster.commands import Commands
@@ -17,15 +18,18 @@ from .outcomes import Outcome, describe
 from .recordings import Recording, RecordingError
 
 _LANES = 200
-_REPETITIONS = 4
+_REPETITIONS = ((200, 200), (1, 10), (20, 200))
+"""How many copies of a program run at once, and how many in all."""
 _ENDS = {"completed", "failed", "cancelled", "paused"}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Adds the flags of this mode."""
-    group = parser.add_argument_group("comparing releases").add_mutually_exclusive_group()
+    flags = parser.add_argument_group("comparing releases")
+    group = flags.add_mutually_exclusive_group()
     group.add_argument("--record", type=Path, metavar="FILE", help="write programs and their outcomes to this file")
     group.add_argument("--compare", type=Path, metavar="FILE", help="run its programs, or its --seeds, and print what differs")
+    flags.add_argument("--previous", type=Path, nargs=2, metavar=("BINARY", "PYTHON_SDK"), help="the recorded release, which repeats a paused program that differs")
 
 
 def check_arguments(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
@@ -38,13 +42,20 @@ def check_arguments(parser: argparse.ArgumentParser, options: argparse.Namespace
         options.language = options.recording.language
         if missing := set(options.seeds or ()) - {case.seed for case, _ in options.recording.runs}:
             parser.error(f"{options.compare} lacks the seeds {sorted(missing)}")
+        if options.previous and not (options.previous[0].is_file() and _version(options.previous[0]) == options.recording.release):
+            parser.error(f"--previous: {options.previous[0]} is not the binary of release {options.recording.release}")
     elif options.programs < 1 or options.record.is_dir() or not options.record.parent.is_dir():
         parser.error("--record needs at least one program, and a file in an existing directory")
     if options.oracle or options.attached or options.edits or options.language not in HOLDERS:
         parser.error("--record and --compare need Python or TypeScript, and exclude --oracle, --attached and --edits")
     # The workers would import the installed SDK instead, and the comparison would miss its changes.
-    if not (options.python_sdk / "rekindle" / "__init__.py").is_file():
-        parser.error(f"--python-sdk: {options.python_sdk} does not contain the package `rekindle`")
+    for flag, sdk in [("--python-sdk", options.python_sdk), *([("--previous", options.previous[1])] if options.previous else [])]:
+        if not (sdk / "rekindle" / "__init__.py").is_file():
+            parser.error(f"{flag}: {sdk} does not contain the package `rekindle`")
+
+
+def _version(binary: Path) -> str:
+    return Commands(program=binary.absolute()).cli("--version").stdout.split()[1]
 
 
 def record(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
@@ -60,40 +71,25 @@ def record(options: argparse.Namespace, binary: Path, app: Path, directory: Path
     if broken := [case.scenario for case, outcome in played if case.scenario and outcome.statuses["main"] != "completed"]:
         print(f"nothing was recorded, because the scenarios {broken} did not complete\n  events: {directory}")
         return False
-    release = Commands(program=binary).cli("--version").stdout.split()[1]
-    Recording(release, options.language, played + _other_outcomes(played, options, binary, app, directory)).write(options.record)
+    release = _version(binary)
+    Recording(release, options.language, played).write(options.record)
     statuses = Counter(outcome.statuses["main"] for _, outcome in played)
     print(f"recorded {len(played)} programs on {release}: " + ", ".join(f"{n} {it}" for it, n in sorted(statuses.items())))
     return True
 
 
-def _other_outcomes(
-    played: list[tuple[Case, Outcome]], options: argparse.Namespace, binary: Path, app: Path, directory: Path
-) -> list[tuple[Case, Outcome]]:
-    """Repeats the programs that have paused, because one role's pause stops the others at a point that depends on timing."""
-    paused = [case for case, outcome in played if "paused" in outcome.statuses.values()]
-    others: list[tuple[Case, Outcome]] = []
-    for number in range(_REPETITIONS if paused else 0):
-        (own := directory / f"repetition-{number}").mkdir()
-        for run in zip(paused, _play(paused, options, binary, app, own)):
-            if run not in played and run not in others and _ENDS.issuperset(run[1].statuses.values()):
-                others.append(run)
-    return others
-
-
 def compare(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
     """Prints the differences that are not listed as intended. Returns whether there is none."""
     recording: Recording = options.recording
-    by_seed: dict[int, tuple[Case, list[Outcome]]] = {}
-    for case, old in recording.runs:
-        by_seed.setdefault(case.seed, (case, []))[1].append(old)
-    chosen = [it for seed, it in by_seed.items() if not options.seeds or seed in options.seeds]
+    chosen = [(case, old) for case, old in recording.runs if not options.seeds or case.seed in options.seeds]
     counts = Counter(equal=0, unlisted=0)
-    for (case, (old, *others)), new in zip(chosen, _play([case for case, _ in chosen], options, binary, app, directory)):
-        if new in (old, *others):
+    for (case, old), new in zip(chosen, _play([case for case, _ in chosen], options, binary, app, directory)):
+        if new == old:
             counts["equal"] += 1
         elif difference := intended.find(recording, case, old, new):
             counts[f"with {difference.name}"] += 1
+        elif options.previous and may_vary(case, old, new) and _also_occurs(case, new, options, app, directory):
+            counts[f"equal to another run on {recording.release}"] += 1
         else:
             counts["unlisted"] += 1
             print(f"seed {case.seed}{f' ({case.scenario})' if case.scenario else ''}, edition {case.edition or 'none'}:\n{describe(old, new)}")
@@ -101,6 +97,22 @@ def compare(options: argparse.Namespace, binary: Path, app: Path, directory: Pat
     if counts["unlisted"]:
         print(f"events: {directory}\nhint: explain an intended difference in {intended.GUIDE}, and list it in {intended.__file__}")
     return not counts["unlisted"]
+
+
+def may_vary(case: Case, old: Outcome, new: Outcome) -> bool:
+    """Whether timing can explain the difference. One role's pause stops the others wherever they are."""
+    return case.scenario is None and old.statuses == new.statuses and "paused" in old.statuses.values()
+
+
+def _also_occurs(case: Case, outcome: Outcome, options: argparse.Namespace, app: Path, directory: Path) -> bool:
+    """Whether the previous release gives this outcome in some run, alone or under load."""
+    binary, sdk = options.previous
+    for lanes, count in _REPETITIONS:
+        (own := directory / f"previous-{case.seed}-{lanes}").mkdir()
+        settings = argparse.Namespace(**vars(options) | {"python_sdk": sdk, "concurrency": lanes})
+        if outcome in _play([replace(case, seed=number) for number in range(count)], settings, binary.absolute(), app, own):
+            return True
+    return False
 
 
 def _play(cases: list[Case], options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> list[Outcome]:

@@ -14,7 +14,7 @@ from tools.generator import programs
 from tools.generator.__main__ import main
 from tools.generator.history import Event, History
 from tools.generator.programs import Booking, Program, Purchase, Step, Tasks
-from tools.generator.releases import cases, intended, scenarios
+from tools.generator.releases import cases, comparison, intended, scenarios
 from tools.generator.releases.outcomes import observe
 from tools.generator.releases.recordings import Recording
 
@@ -112,6 +112,21 @@ def is_intended(release="0.7.0", scenario="locked_cart", old=WRONG, new=RIGHT):
 def test_only_a_listed_correction_of_a_wrong_outcome_is_intended(change):
     assert is_intended()
     assert not is_intended(**change)
+
+
+def test_only_a_generated_program_that_pauses_on_both_releases_may_vary():
+    generated, paused = cases.generate(1, "python"), replace(RIGHT, statuses={"main": "paused"})
+    assert comparison.may_vary(generated, paused, replace(paused, result=[10]))
+    assert not comparison.may_vary(generated, RIGHT, WRONG)
+    assert not comparison.may_vary(generated, RIGHT, paused)
+    assert not comparison.may_vary(generated, paused, RIGHT)
+    assert not comparison.may_vary(replace(generated, scenario="locked_cart"), paused, replace(paused, result=[10]))
+
+
+def test_this_build_is_refused_as_the_previous_release(capsys):
+    with pytest.raises(SystemExit):
+        main([str(binary()), "--compare", str(PREVIOUS / "python.json.xz"), "--previous", str(binary()), str(ROOT / "clients/python")])
+    assert "is not the binary of release" in capsys.readouterr().err
 
 
 def test_the_sample_has_each_scenario():
