@@ -13,7 +13,7 @@ from tools.cluster.commands import ROOT
 from tools.generator import programs
 from tools.generator.__main__ import main
 from tools.generator.history import Event, History
-from tools.generator.programs import Booking, Program, Purchase, Step, Tasks
+from tools.generator.programs import Booking, Program, Purchase, Round, Step, Tasks
 from tools.generator.releases import cases, comparison, intended, scenarios
 from tools.generator.releases.outcomes import observe
 from tools.generator.releases.recordings import Recording
@@ -21,11 +21,21 @@ from tools.generator.releases.recordings import Recording
 PREVIOUS = Path(__file__).parent / "previous"
 
 
+def sample():
+    """The recorded runs, without those in which one role's pause can stop another. Only `--previous` can judge these."""
+    return [
+        (case, outcome)
+        for case, outcome in Recording.read(PREVIOUS / "python.json.xz").runs
+        if "paused" not in outcome.statuses.values() or not any(isinstance(op, Round) for op in case.program.ops)
+    ]
+
+
 @pytest.mark.slow
 @pytest.mark.independent
 @pytest.mark.timeout(400)
 def test_programs_behave_as_on_the_previous_release(capsys):
-    status = main([str(binary()), "--compare", str(PREVIOUS / "python.json.xz")])
+    seeds = [str(case.seed) for case, _ in sample()]
+    status = main([str(binary()), "--compare", str(PREVIOUS / "python.json.xz"), "--seeds", *seeds])
     printed = capsys.readouterr().out
     assert status == 0, printed
     unused = [it.name for it in intended.DIFFERENCES if it.name not in printed]
@@ -41,7 +51,7 @@ def test_the_upgrade_guide_has_each_intended_difference(difference):
 def test_the_sample_refunds_or_pauses_for_each_kind_of_changed_object_in_each_edition():
     refunded = {
         (case.edition, op.holder)
-        for case, outcome in Recording.read(PREVIOUS / "python.json.xz").runs
+        for case, outcome in sample()
         for op in programs.walk(case.program.ops)
         if isinstance(op, Purchase) and op.shipped
         if ["refund", op.id] in [it[:2] for it in sum(outcome.ledgers.values(), [])] or "compensate_with" in str(outcome.reasons)
@@ -50,10 +60,9 @@ def test_the_sample_refunds_or_pauses_for_each_kind_of_changed_object_in_each_ed
 
 
 def test_the_sample_replays_each_kind_of_object_with_a_connection():
-    runs = Recording.read(PREVIOUS / "python.json.xz").runs
     booked = {
         (case.edition, op.memory)
-        for case, outcome in runs
+        for case, outcome in sample()
         for op in case.program.ops
         if isinstance(op, Booking) and [it[:2] for it in outcome.ledgers.get("main", [])].count(["book", op.id]) == 2
     }
