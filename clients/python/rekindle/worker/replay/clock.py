@@ -16,6 +16,7 @@ import dataclasses
 import math
 import operator
 import time
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
@@ -24,6 +25,8 @@ from ...codecs import exact
 
 step_clock: ContextVar[ReplayClock | None] = ContextVar("rekindle_step_clock", default=None)
 """Set in the code of a step whose role has a `ReplayClock`."""
+
+_CONTAINERS = (list, deque, dict, defaultdict, OrderedDict)
 
 
 class ReplayClock:
@@ -94,9 +97,9 @@ class ReplayClock:
     def _plain(self, value: Any, seen: set[int]) -> Any:
         if isinstance(value, Reading) and value.clock is self:
             return _stored(value) - (self.skipped - self.lead) * value.is_time
-        if type(value) is tuple:
+        if type(value) is tuple or (isinstance(value, tuple) and hasattr(value, "_make")):
             items = tuple(self._plain(item, seen) for item in value)
-            return value if all(map(operator.is_, items, value)) else items
+            return value if all(map(operator.is_, items, value)) else getattr(value, "_make", tuple)(items)
         if dataclasses.is_dataclass(type(value)) and id(value) not in seen:
             seen.add(id(value))
             for field in dataclasses.fields(value):
@@ -104,7 +107,7 @@ class ReplayClock:
                 if self.has_returned and (plain := self._plain(item, seen)) is not item:
                     object.__setattr__(value, field.name, plain)
         # While the clock is ahead, the role still needs its own readings.
-        if type(value) in (list, dict) and self.has_returned and id(value) not in seen:
+        if type(value) in _CONTAINERS and self.has_returned and id(value) not in seen:
             seen.add(id(value))
             for key, item in list(value.items() if isinstance(value, dict) else enumerate(value)):
                 if (plain := self._plain(item, seen)) is not item:

@@ -8,6 +8,7 @@ import marshal
 import statistics
 import threading
 import time
+from collections import OrderedDict, namedtuple
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -248,6 +249,9 @@ class SlottedSpan:
     ended: float
 
 
+NamedSpan = namedtuple("NamedSpan", "began ended")
+
+
 def test_readings_from_both_sides_of_a_replay_keep_their_order_when_they_are_encoded(make_provider):
     provider, runs = make_provider(evict_after=0.01), []
 
@@ -261,6 +265,8 @@ def test_readings_from_both_sides_of_a_replay_keep_their_order_when_they_are_enc
         dumped = await ctx.step("dump", lambda span: json.dumps(vars(span)), Span(began, now()))
         await ctx.output({"began": began, "ended": now()})
         await ctx.output(SlottedSpan(began, now()))
+        await ctx.output(OrderedDict(began=began, ended=now()))
+        await ctx.output(NamedSpan(began, now()))
         await ctx.publish({"began": began, "ended": now()})
         await (await ctx.request("span")).reply({"began": began, "ended": now()})
         return {"began": began, "ended": now(), "dumped": dumped}
@@ -272,7 +278,8 @@ def test_readings_from_both_sides_of_a_replay_keep_their_order_when_they_are_enc
         spans = [handle.request("span"), handle.query()]
         result = handle.result(TIMEOUT, or_paused=True)
         spans += [result, json.loads(result["dumped"]), *handle.outputs()]
-    assert [span["began"] <= span["ended"] for span in spans] == [True] * 6
+    pairs = [(span["began"], span["ended"]) if isinstance(span, dict) else span for span in spans]
+    assert [began <= ended for began, ended in pairs] == [True] * 8
 
 
 def test_code_outside_the_session_measures_a_replayed_sleep_between_two_readings(make_provider):
