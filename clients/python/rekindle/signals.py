@@ -200,6 +200,7 @@ class Signals:
     __slots__ = ()
 
     if TYPE_CHECKING:
+        _run: RoleRun
         _enter: Callable[..., RoleRun]
         _saves_every_round: bool
 
