@@ -136,7 +136,7 @@ pub(crate) struct Rebuild {
 /// `cluster snapshot`
 #[derive(Subcommand, Debug)]
 pub(crate) enum SnapshotCommand {
-    /// Write the state of the cluster to a file, readable by its owner only
+    /// Write the state of the cluster to a file, readable by its owner only. A file that it replaces keeps its group's access, unless it was public
     ///
     /// Large checkpoints and large values of apps are copied from the agents' blob stores into the same file, so this host needs
     /// access to those stores.

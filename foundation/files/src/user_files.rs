@@ -2,11 +2,12 @@
 //!
 //! Invariants
 //! * a file that is replaced keeps its owner and mode, and one that is edited also keeps its encoding and line endings;
+//! * as an exception, an output that everyone could read becomes private;
 //! * the temporary file has a name that is not in use, so no neighbour is touched.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -15,7 +16,9 @@ use crate::{AtomicFile, Links, create_new, open, parent_of, read, sync_parent};
 
 /// A larger file is not examined for its encoding and line endings.
 const MAX_EDITED_BYTES: u64 = 64 << 20;
+const OWNER_ACCESS: u32 = 0o700;
 const GROUP_ACCESS: u32 = 0o070;
+const PUBLIC_ACCESS: u32 = 0o007;
 
 /// How [`rewrite`] treats a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +29,7 @@ pub enum UserFile {
     Source,
     /// Like `Source`, but an unchanged file is not written, so that tools which compare modification times rebuild nothing.
     ChangedSource,
-    /// A result that may hold secrets. A symlink is replaced, and a new file is private.
+    /// A result that may hold secrets. A symlink is replaced. A new file is private, and so is one that was public.
     Output,
 }
 
@@ -125,7 +128,9 @@ fn copy_access(from: &Metadata, to: &File, kind: UserFile) -> io::Result<()> {
     {
         return Err(io::Error::new(error.kind(), format!("cannot keep its owner and group: {error}")));
     }
-    to.set_permissions(from.permissions())
+    // Such a mode is the default of `touch` and `cp`, and not a decision to share secrets.
+    let is_exposed = kind == UserFile::Output && from.mode() & PUBLIC_ACCESS != 0;
+    to.set_permissions(if is_exposed { Permissions::from_mode(from.mode() & OWNER_ACCESS) } else { from.permissions() })
 }
 
 impl AtomicFile {
@@ -151,8 +156,7 @@ impl AtomicFile {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::Permissions;
-    use std::os::unix::fs::{PermissionsExt, chown, symlink};
+    use std::os::unix::fs::{chown, symlink};
 
     use super::*;
 
@@ -173,6 +177,18 @@ mod tests {
             assert_eq!((access(), fs::read(&file).expect("it is there")), (before, b"new\n".to_vec()), "{kind:?}");
             assert_eq!(fs::read(&neighbour).expect("it is there"), b"precious");
             assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 2);
+        }
+    }
+
+    #[test]
+    fn only_an_output_stops_being_public() {
+        for (kind, mode) in [(UserFile::Private, 0o644), (UserFile::Source, 0o644), (UserFile::Output, 0o600)] {
+            let directory = tempfile::tempdir().expect("a directory");
+            let file = directory.path().join("backup");
+            fs::write(&file, "old").expect("writable");
+            fs::set_permissions(&file, Permissions::from_mode(0o644)).expect("a mode");
+            rewrite(&file, "new", kind).expect("written");
+            assert_eq!(fs::metadata(&file).expect("it is there").mode() & 0o777, mode, "{kind:?}");
         }
     }
 
