@@ -17,6 +17,7 @@ import pytest
 from google.protobuf import descriptor_pool, message_factory
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 from helpers.markers import APP, DIARY, KINDS, answer, finish, kinds, make_cluster, start
+from helpers.sites import PARCELS
 
 import rekindle
 from tools.cluster import ROOT, TIMEOUT, ClusterError, until
@@ -228,6 +229,21 @@ def test_a_token_without_values_waits_for_a_session_that_returns_nothing(guarded
         handle = blind.start(sweep, "hall")
         assert handle.result(TIMEOUT) is None
     assert "[hidden]" not in guarded.cli("session", "result", handle.id, "--token-file", "blind").stdout
+
+
+def test_a_token_without_values_finds_a_fork_from_before_level_11(tmp_path):
+    cluster = make_cluster(tmp_path / "cluster", secure=True)
+    cluster.node_flags = ["--highest-level", "10"]
+    with cluster:
+        cluster.deploy(PARCELS)
+        cluster.cli("cluster", "token", "create", "blind", "blind", "--permission", "read", "--no-values")
+        cluster.cli("session", "start", "--app", "parcels.large", "--session", "order", "--input", '"ada"', "--label", "forked_from=secret")
+        cluster.cli("session", "result", "order")
+        cluster.cli("session", "fork", "order", "--as", "retry", "--step", "inflate")
+        del cluster.environment["REKINDLE_SECRET_FILE"]
+        with client_with(cluster, "blind") as blind:
+            assert [it.id for it in blind.list(labels={"forked_from": "order"})] == ["retry"]
+            assert not list(blind.list(labels={"forked_from": "secret"}))
 
 
 def test_a_token_expires(guarded):

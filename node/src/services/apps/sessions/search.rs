@@ -9,12 +9,12 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::access::{Access, Permission};
 use rekindle_statemachine::apps::history::{self, SUMMARIES_END};
-use rekindle_statemachine::apps::provenance::{Provenance, is_cluster_label};
+use rekindle_statemachine::apps::provenance::{ORIGINAL_LABEL, Provenance, Starter, is_cluster_label};
 use rekindle_statemachine::apps::summary::{Status, Summary};
 use rekindle_statemachine::apps::{Apps, Retrying};
 use rekindle_statemachine::ids::{Generation, SessionId};
 
-use super::waiting;
+use super::{lookup, waiting};
 use crate::raft::history::HistoryStore;
 use crate::raft::history::search_index::Candidates;
 use crate::services::apps::workers::status;
@@ -38,8 +38,12 @@ pub(crate) async fn sessions(
         "" => u64::MAX,
         token => token.parse().map_err(|_| RequestError::invalid("the page token is not from an earlier page"))?,
     });
+    let mut names_original = false;
     if access.hides_values {
         hiding::check_search(request.labels.keys())?;
+        if let Some(original) = request.labels.get(ORIGINAL_LABEL) {
+            names_original = lookup::exists(cluster, &SessionId(original.clone()))?;
+        }
     }
     request.search.make_ascii_lowercase();
     let limit = if request.limit == 0 { DEFAULT_PAGE } else { (request.limit as usize).min(MAX_PAGE) };
@@ -48,7 +52,7 @@ pub(crate) async fn sessions(
     let workflow = workflow.to_owned();
     request.app = app.to_owned();
     let stranded = request.stranded.then(|| cluster.replica.apps().rollouts.stranded().keys().copied().collect());
-    let search = Search { apps, access: access.clone(), request, workflow, limit, stranded };
+    let search = Search { apps, access: access.clone(), request, workflow, limit, stranded, names_original };
     let page = move || {
         let finished = search.finished(&store, newest).map_err(unreadable)?;
         Ok::<_, RequestError>(search.unfinished(newest).merge(finished, limit))
@@ -66,7 +70,7 @@ pub(crate) fn open_steps_by_app(apps: &Apps, store: &HistoryStore) -> io::Result
     let request = v1::AppListRequest { orphaned: true, ..Default::default() };
     let (apps, workflow) = (apps.clone(), String::new());
     let access = Access::unlimited(Permission::Read);
-    let search = Search { apps, access, request, workflow, limit: MAX_PAGE, stranded: None };
+    let search = Search { apps, access, request, workflow, limit: MAX_PAGE, stranded: None, names_original: false };
     let newest = Generation(u64::MAX);
     let mut counts = BTreeMap::new();
     for summary in search.finished(store, newest)?.sessions.into_iter().chain(search.unfinished(newest).sessions) {
@@ -85,6 +89,8 @@ struct Search {
     limit: usize,
     /// If set, only these sessions match.
     stranded: Option<BTreeSet<Generation>>,
+    /// The requested `forked_from` is a session's id, which is no secret. It finds the forks from before feature level 11.
+    names_original: bool,
 }
 
 /// The matches in one source, newest first.
@@ -135,8 +141,12 @@ impl Search {
         (labels, provenance): (&BTreeMap<String, String>, Option<&Provenance>),
     ) -> bool {
         let request = &self.request;
-        let is_visible =
-            |key: &str, value: &str| !self.access.hides_values || is_cluster_label(id, provenance, key, value);
+        let may_be_fork = self.names_original && provenance.is_none_or(|it| it.starter == Starter::Unrecorded);
+        let is_visible = |key: &str, value: &str| {
+            !self.access.hides_values
+                || is_cluster_label(id, provenance, key, value)
+                || (key == ORIGINAL_LABEL && may_be_fork)
+        };
         (request.status.is_empty() || request.status.contains(&convert::status(status).into()))
             && (request.app.is_empty() || request.app == app)
             && (self.workflow.is_empty() || self.workflow == workflow)
