@@ -5,10 +5,10 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::directive::Prognosis;
 use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced, Fate};
-use rekindle_statemachine::apps::rollback::ledger::{Class, Decision, LeftoverId};
+use rekindle_statemachine::apps::rollback::ledger::{Class, Decision, LeftoverId, UrlState, Validity};
 
 use super::discrepancies::{self, holds_token};
-use crate::interactions::claims::repairs::is_comparable;
+use crate::interactions::claims::repairs::{is_comparable, is_equal};
 use crate::interactions::claims::rules::{Contest, Request, Ruling};
 use crate::interactions::{CallLog, StepTag};
 use crate::journal::Env;
@@ -51,8 +51,14 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores, is_fin
         None if is_finished => "the session now ends".to_owned(),
         None => "the session now waits".to_owned(),
     };
-    let urls = if Mutant::RepairKeepsUrls.is_injected() { Vec::new() } else { stores.calls.state.changed_urls() };
-    let objection = objection(&cause, !urls.is_empty(), env, &stores.calls);
+    // The operator has named this step, and its role makes the same call again.
+    let is_resent = |role, it: &Displaced| {
+        it.open_repair().is_some_and(|repair| repair.validity == Validity::Wrong)
+            && contests().any(|new| new.request.role == role && is_equal(&new.request, it))
+    };
+    let urls =
+        if Mutant::RepairKeepsUrls.is_injected() { Vec::new() } else { stores.calls.state.changed_urls(&is_resent) };
+    let objection = objection(&cause, (!urls.is_empty(), &is_resent), env, &stores.calls);
     if stores.calls.state.is_rehearsal {
         let open = stores.calls.state.leftovers().filter(|(.., it)| it.open_repair().is_some());
         let unclaimed = open.map(|(role, _, it)| (role, it.key.clone())).collect();
@@ -118,9 +124,20 @@ fn is_quiet(slots: &[Slot], env: &Env, calls: &CallLog) -> bool {
 
 /// The reason for a pause, unless every unclaimed effect can be compensated and safely repeated, or has an operator's consent,
 /// and no URL needs a decision.
-fn objection(cause: &str, has_changed_url: bool, env: &Env, calls: &CallLog) -> Option<String> {
-    // Below feature level 11, a resume keeps such a URL.
-    let is_held = |it: &Displaced| calls.state.answers.is_none() && holds_token(it, calls) && it.class().is_effect();
+fn objection(
+    cause: &str,
+    (has_changed_url, is_resent): (bool, &impl Fn(RoleId, &Displaced) -> bool),
+    env: &Env,
+    calls: &CallLog,
+) -> Option<String> {
+    // A resume keeps the URL of a call that is sent again as it was. Below feature level 11, it keeps that of any call.
+    let is_held = |role, it: &Displaced| {
+        let is_undecided = calls.state.answers.as_ref().is_none_or(|answers| {
+            let mut urls = it.call.callbacks.iter().filter_map(|name| answers.urls.get(name));
+            is_resent(role, it) && urls.any(|url| url.state == UrlState::Unchanged)
+        });
+        is_undecided && holds_token(it, calls) && it.class().is_effect()
+    };
     let is_unconfirmed = |it: &Displaced| it.repair.is_some_and(|it| !it.is_confirmed);
     let stays = |role, it: &Displaced| {
         let fate = it.corrected_fate(calls.edition_rules(role, env).keeps_failed_keys);
@@ -130,13 +147,13 @@ fn objection(cause: &str, has_changed_url: bool, env: &Env, calls: &CallLog) -> 
     open.retain(|(.., it)| it.consent != Consent::Given);
     open.sort_by_key(|(.., it)| it.call.place.rank);
     let (lasting, mut reused): (Vec<_>, Vec<_>) =
-        open.into_iter().partition(|(role, _, it)| stays(*role, it) || is_held(it));
+        open.into_iter().partition(|(role, _, it)| stays(*role, it) || is_held(*role, it));
     reused.retain(|(.., it)| it.may_rely_on_uuid() && is_unconfirmed(it));
     let (mut risks, mut hints) = (Vec::new(), String::new());
     if !lasting.is_empty() {
         risks.push(format!("leave behind {}", describe_all(&lasting)));
     }
-    if lasting.iter().any(|(.., it)| is_held(it)) {
+    if lasting.iter().any(|(role, _, it)| is_held(*role, it)) {
         hints.push_str(CALLBACK_HINT);
     }
     if has_changed_url {

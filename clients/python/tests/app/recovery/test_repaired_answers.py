@@ -259,6 +259,18 @@ def test_a_kept_url_answers_the_changed_question(admin, is_in_advance):
     assert (handle.result(TIMEOUT), len(URLS[handle.id])) == ([900, "yes"], 1)
 
 
+@pytest.mark.parametrize("is_replaced", [False, True], ids=["kept", "replaced"])
+def test_a_mail_that_is_sent_again_unchanged_keeps_its_url_unless_the_operator_replaces_it(admin, is_replaced):
+    handle = admin.start(page, True)
+    url = mailed(handle, 1)
+    handle.repair("mail", confirm=["mail"])
+    assert "is still valid" in pause(handle)
+    handle.resume(ask_again=["callback"] * is_replaced)
+    assert (mailed(handle, 2) != url) == is_replaced
+    visit(URLS[handle.id][-1], "yes")
+    assert handle.result(TIMEOUT) == [100, "yes"]
+
+
 def test_a_changed_step_without_the_url_of_a_published_callback_needs_no_decision(admin):
     handle = admin.start(parcel)
     until(lambda: CALLS[handle.id] == ["label 100"] and handle.status().status == "waiting")

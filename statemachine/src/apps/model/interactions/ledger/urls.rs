@@ -4,6 +4,7 @@
 use rekindle_protocol::image::RoleId;
 
 use super::{Class, Kind, Url, UrlState};
+use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::interactions::inbox::callback_names_in;
 use crate::apps::model::{Call, Consent, Rollbacks};
 
@@ -39,11 +40,14 @@ impl Rollbacks {
         })
     }
 
-    /// The URLs that the roles use again, and that need a decision if the unclaimed effects are given up now.
-    pub fn changed_urls(&self) -> Vec<String> {
+    /// The URLs that the roles use again, and that need a decision if the unclaimed effects are given up now. An effect for which
+    /// `is_resent` holds runs again as it was, so its question is unchanged.
+    pub fn changed_urls(&self, is_resent: &impl Fn(RoleId, &Displaced) -> bool) -> Vec<String> {
         let is_changed = |(name, url): &(&String, &Url)| match url.state {
             UrlState::Changed | UrlState::Withdrawn => true,
-            UrlState::Unchanged => !self.has_callback_leftover(name) && self.is_in_unclaimed_effect(name, url),
+            UrlState::Unchanged => {
+                !self.has_callback_leftover(name) && self.is_in_unclaimed_effect(name, url, is_resent)
+            }
             UrlState::Kept => false,
         };
         self.answers.iter().flat_map(|it| &it.urls).filter(is_changed).map(|(name, _)| name.clone()).collect()
@@ -51,7 +55,7 @@ impl Rollbacks {
 
     /// A worker reports only the tokens that it knows of, which may exclude links and those of other roles. Unless it has reported this
     /// one, or would have, every later effect whose arguments do not rule that out counts as handing it out.
-    fn is_in_unclaimed_effect(&self, name: &str, url: &Url) -> bool {
+    fn is_in_unclaimed_effect(&self, name: &str, url: &Url, is_resent: &impl Fn(RoleId, &Displaced) -> bool) -> bool {
         let all = || self.calls().chain(self.leftovers().map(|(.., it)| &it.call));
         let is_reported = all().any(|call| call.callbacks.iter().any(|it| it == name));
         let is_untraced = url.is_link && url.is_past && !all().any(|call| call.hands_out(name));
@@ -61,7 +65,7 @@ impl Rollbacks {
             url.is_open && is_later && !is_reported && !is_searched && (is_untraced || !call.shows_all_arguments())
         };
         let mut unclaimed = self.leftovers().filter(|(.., it)| it.open_repair().is_some() && it.class().is_effect());
-        unclaimed.any(|(role, _, it)| it.call.hands_out(name) || may_hand_out(role, &it.call))
+        unclaimed.any(|(role, _, it)| (it.call.hands_out(name) || may_hand_out(role, &it.call)) && !is_resent(role, it))
     }
 
     pub(crate) fn has_callback_leftover(&self, name: &str) -> bool {
