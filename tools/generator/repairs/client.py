@@ -35,6 +35,7 @@ class Repair:
         self._judge = Judge(self._program, self._provider)
         self._origin: dict[str, Any] = {}
         self._answered: set[int] = set()
+        self._late_answers: set[str] = set()
         self._counts: Counter[str] = Counter()
         self._violations: list[Violation] = []
         self._is_corrected = False
@@ -74,7 +75,7 @@ class Repair:
             self._violations += [Violation("second pause", reason)] if self._counts["paused"] else violations
             self._counts.update(["paused", *["of them for a UUID"] * ("`ctx.uuid()`" in reason)])
             if not self._violations:
-                await handle.resume()
+                await self._resume(handle)
         elif not self._counts["repairs"] and (is_at_end or self._is_impatient(info)):
             await self._repair(handle, is_at_end)
         elif questions:
@@ -82,6 +83,17 @@ class Repair:
         else:
             return False
         return True
+
+    async def _resume(self, handle: rekindle.AsyncHandle) -> None:
+        """Keeps the answers since the repair if it is asked, because they are those of the corrected program."""
+        try:
+            await handle.resume()
+        except rekindle.InvalidRequest as refusal:
+            if any(f"`{label}`" in str(refusal) for label in self._late_answers):
+                self._counts["resumes that keep an answer"] += 1
+                await handle.resume(keep=sorted(self._late_answers))
+            else:
+                self._violations.append(Violation("refusal", str(refusal)))
 
     def _is_impatient(self, info: rekindle.SessionInfo) -> bool:
         patience = self._program.patience
@@ -115,6 +127,8 @@ class Repair:
         value = answer(question.payload) if kind == "ask" else (reference.values[int(id)] or 0) if id else 0
         note(self._path, "answer", [question.label, question.payload, value])
         self._answered.add(question.number)
+        if self._counts["repairs"]:
+            self._late_answers.add(question.label)
         # An answer that the repair has kept may close the question first.
         with contextlib.suppress(rekindle.StaleQuestion) if self._counts["repairs"] else contextlib.nullcontext():
             await handle.send(question.label, value, question=question)
