@@ -6,6 +6,7 @@ writes one line: an empty one when it is ready, or else why it cannot fork. `age
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import os
 import socket
@@ -33,6 +34,10 @@ def serve(arguments: list[str]) -> list[str]:
     sys.stdout.flush()
     sys.stderr.flush()
     control.sendall(f"{' '.join(obstacle.split())}\n".encode(errors="replace"))
+    if obstacle:
+        # If it exited first, the agent could miss the reason.
+        with contextlib.suppress(OSError):
+            control.recv(1)
     while not obstacle and (request := _receive(control)):
         _, (descriptor,) = request
         if hazards.in_process(inherited | {descriptor}) or hazards.import_paths() != paths:
