@@ -9,6 +9,7 @@ from .programs import Program, Values
 from .provider import FIRST_RECEIPT, Provider
 from .reference import STEPS, Reference
 
+_DOUBT = "(it may have taken effect)"
 _NAMES = {"mail": "step `mail(", "child": "child `", "hold": "`ctx.uuid()`"}
 """How a pause names each kind of call that a repair cannot safely redo."""
 
@@ -34,6 +35,7 @@ class Judge:
         self._program, self._provider = program, provider
         self.first, self.corrected = Reference(program, is_corrected=False), Reference(program, is_corrected=True)
         self.is_late, self.known_keys = False, 0
+        self._named_doubts = 0
 
     def _first_redone_block(self) -> int:
         """A repair keeps all calls of the blocks before this one."""
@@ -51,14 +53,20 @@ class Judge:
         names = [_NAMES[kind] for kind in kinds & _NAMES.keys()]
         # A step that was running at the repair has no result to compensate if its worker dies.
         if has_lost_worker and not self.is_late:
-            names.append("(it may have taken effect)")
+            names.append(_DOUBT)
+            self._named_doubts = reason.count(_DOUBT)
         if not reason.startswith("the repair would ") or not any(name in reason for name in names):
             return [Violation("needless pause", reason)]
         return [Violation("late pause", reason)] if self._provider.compensations else []
 
     def check_provider(self) -> list[Violation]:
         """These rules also hold after the operator has accepted a pause."""
-        return [Violation("provider", fault) for fault in self._provider.faults]
+        provider, faults = self._provider, list(self._provider.faults)
+        # An effect whose result was lost cannot be compensated, so it stays if the pause has named it.
+        in_the_way = {receipt for _, later in provider.overtaken for receipt in later}
+        if len(in_the_way) > self._named_doubts or not in_the_way <= provider.standing.keys():
+            faults += [f"{request} is compensated before a later effect" for request, _ in provider.overtaken]
+        return [Violation("provider", fault) for fault in faults]
 
     def check_ending(self, ending: Ending) -> list[Violation]:
         """A session that has not paused ends like the corrected program, and has kept what precedes its first change."""

@@ -33,6 +33,7 @@ class Provider:
         results: Of each key. A repeated key gets the first receipt, even if that effect has been compensated.
         standing: The effects, by their receipts, oldest first.
         faults: The requests that no correct client makes.
+        overtaken: Each effect that was compensated too early, with the receipts of the later effects that stood then.
     """
 
     def __init__(self) -> None:
@@ -40,6 +41,7 @@ class Provider:
         self.standing: dict[int, Effect] = {}
         self.compensations = 0
         self.faults: list[str] = []
+        self.overtaken: list[tuple[Request, set[int]]] = []
 
     def ledger(self) -> dict[int, list[Effect]]:
         """The standing effects of each account."""
@@ -65,9 +67,9 @@ class Provider:
     def compensate(self, receipt: int) -> None:
         """Removes an effect, unless that has happened already."""
         if effect := self.standing.get(receipt):
-            own = self.ledger()[effect.request.account]
             # An effect without a compensation stays only after a pause, which the judge checks.
-            if [it for it in own if it.request.kind in ("book", "hold")][-1] is not effect:
-                self.faults.append(f"{effect.request} is compensated before a later effect")
+            reversible = {number: it.request for number, it in self.standing.items() if it.request.kind in ("book", "hold")}
+            if later := {number for number, it in reversible.items() if number > receipt and it.account == effect.request.account}:
+                self.overtaken.append((effect.request, later))
             del self.standing[receipt]
             self.compensations += 1

@@ -62,6 +62,15 @@ def test_a_compensation_before_a_later_effect_fails():
     assert rules(judge.check_provider()) == ["provider"]
 
 
+@pytest.mark.parametrize(("has_lost_worker", "broken"), [(True, []), (False, ["provider"])])
+def test_only_an_effect_that_a_pause_has_named_as_doubtful_may_stay_after_a_compensated_one(has_lost_worker, broken):
+    judge, provider = after_first_run("book")
+    judge.is_late = False
+    judge.check_pause(f"{PAUSE} (it may have taken effect)", has_lost_worker)
+    provider.compensate(judge.first.values[0])
+    assert rules(judge.check_provider()) == broken
+
+
 @pytest.mark.parametrize(("kind", "undone", "broken"), [("mail", 0, []), ("book", 0, ["needless pause"]), ("mail", 1, ["late pause"])])
 def test_a_pause_names_an_effect_and_precedes_all_compensations(kind, undone, broken):
     judge, provider = after_first_run(kind)
