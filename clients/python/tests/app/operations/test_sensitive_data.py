@@ -145,9 +145,10 @@ def test_a_key_is_added_to_existing_data_and_rotated(tmp_path, key):
         cluster.cli("session", "start", DIARY, "--session", "earlier-diary")
         until(lambda: "diary" in found(cluster, "ada"))
         restart(cluster, REKINDLE_KEY_COMMAND=f"cat {key}")
+        # This shows that the new agent has attached. The diary would pause if it were placed on the old one.
+        finish(handle, "ada")
         cluster.cli("session", "start", DIARY, "--session", "diary")
         until(lambda: has_logs("earlier-diary") and has_logs("diary"))
-        finish(handle, "ada")
         assert not found(cluster, "ada")
         assert found(cluster, "eve").keys() == {"large"}, "earlier blobs stay readable"
         assert "earlier" in [session.id for session in client.list(labels={"person": "<label of eve>"})]

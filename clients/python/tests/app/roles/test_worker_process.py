@@ -166,7 +166,8 @@ def test_a_shared_buffer_changes_only_after_it_is_released_for_reuse(agent):
         content_type, body = codecs.join(codecs.encode(np.full(100_000, number)))
         agent.send("message", body, request=number, label="x", content_type=content_type, **{"from": "peer"})
         frames, descriptors = b"", []
-        while b'"type":"send"' not in frames:
+        # The worker would drop a message for a request that it has yet to make.
+        while not re.search(rb'"type":"send".*"type": ?"(receive|done)"', frames, re.DOTALL):
             data, attached, _, _ = socket.recv_fds(agent.socket, 1 << 16, 1)
             frames, descriptors = frames + data, descriptors + attached
         header = json.loads(re.search(rb'{"type":"shared".*?}', frames)[0])
