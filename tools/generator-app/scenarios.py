@@ -93,12 +93,18 @@ async def timeouts(ctx: Context, ledger: str) -> list[bool]:
 
 @app.workflow
 async def loop_time(ctx: Context, ledger: str) -> list[bool]:
-    """Returns whether the loop's clock has measured a replayed sleep, and whether it agrees with the real clock."""
+    """Returns whether the loop's clock has measured a replayed sleep, and whether a deadline from the real clock has its time."""
     loop = asyncio.get_running_loop()
     began = loop.time()
     await asyncio.sleep(3)
     await ctx.signal("go")
-    return [loop.time() - began > 3 - _ROUNDING_SECONDS, loop.time() <= time.monotonic()]
+    has_time = False
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout_at(time.monotonic() + 2.5):
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+            has_time = True
+    return [loop.time() - began > 3 - _ROUNDING_SECONDS, has_time]
 
 
 async def _leave(ctx: Context, ledger: str, work: Coroutine[Any, Any, None]) -> None:

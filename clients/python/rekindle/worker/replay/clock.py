@@ -4,10 +4,11 @@ A replay fires recorded timers at once, so the role's clock is advanced by the s
 The lead is subtracted when another session uses the reading, for example through a shared rate limiter. The role's own steps see a reading
 as the role does, so that they can measure the time between two of them.
 
-When the replay ends, the role's clock returns to the real time, and its readings are shifted by the same amount. A plain float cannot be
-shifted, so the clock keeps its lead if the role has converted a reading to one, or has compared a reading with a later plain deadline.
-C code copies a float without calling its methods, so the clock also keeps its lead if a reading is freed without having been used.
-So it does if the role holds a reading minus a plain float, which may be a time or a duration.
+When the replay ends, the clock returns to the real time, and its readings are shifted by the same amount. Their copies cannot be shifted, and
+C code makes copies unseen. So a role that holds or compares readings keeps its lead until a step or another session uses one of them.
+
+It keeps the lead for good if it is known to have plain times: it has converted a reading, compared one with a later plain deadline, or freed
+one unused. So it does if it holds a reading minus a plain float, which may be a time or a duration.
 """
 
 from __future__ import annotations
@@ -16,10 +17,10 @@ import dataclasses
 import math
 import operator
 import time
-from collections import OrderedDict, defaultdict, deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any
+from typing import Any, ClassVar
 
 from ...codecs import exact
 
@@ -42,8 +43,11 @@ class ReplayClock:
         """The seconds that the replay has skipped."""
         self.has_plain_times = is_plain
         self.has_returned = False
-        self.readings = 0
-        """How many of its readings are alive."""
+        self.is_measured = False
+        """Whether the role has compared two readings."""
+        self._is_shared = False
+        self.held: Counter[float] = Counter()
+        """The values of its readings that are alive, without the deadlines that asyncio holds."""
         self.ambiguous = 0
         """How many of those may be durations."""
         self.latest: float | None = None
@@ -79,39 +83,42 @@ class ReplayClock:
     def finish(self) -> None:
         """Precedes the first answer or timer that is not replayed."""
         self.has_plain_times |= self.ambiguous > 0
-        self.is_finished, self.has_returned = True, not (self.has_plain_times and self.skipped)
-        if not self.has_returned:
+        may_have_copies = self.has_plain_times or (bool(self.held or self.is_measured) and not self._is_shared)
+        self.is_finished, self.has_returned = True, not (may_have_copies and self.skipped)
+        if self.has_plain_times and not self.has_returned:
             self.warn()
+
+    def note_foreign_use(self) -> None:
+        """Notes that a step or another session uses a reading, so that the role's later readings meet the real clock."""
+        self._is_shared = True
+        self.has_returned |= self.is_finished and not (self.has_plain_times or self.ambiguous)
 
     def plain_arguments(self, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
         """Replaces its readings in a step's arguments, because some serialisers refuse them."""
-        if not self.readings:
+        if not self.held:
             return arguments, keywords
         seen: set[int] = set()
-        return self._plain(arguments, seen), {name: self._plain(value, seen) for name, value in keywords.items()}
+        return self._plain(arguments, seen, True), {name: self._plain(value, seen, True) for name, value in keywords.items()}
 
     def plain(self, value: Any) -> Any:
         """Replaces its readings in a value, because C code would not shift them. Lists, dicts and dataclasses are changed in place."""
-        return self._plain(value, set()) if self.readings else value
+        return self._plain(value, set(), False) if self.held else value
 
-    def _plain(self, value: Any, seen: set[int]) -> Any:
+    def _plain(self, value: Any, seen: set[int], is_for_step: bool) -> Any:
         if isinstance(value, Reading) and value.clock is self:
+            if is_for_step:
+                self.note_foreign_use()
             return _stored(value) - (self.skipped - self.lead) * value.is_time
         if type(value) is tuple or (isinstance(value, tuple) and hasattr(value, "_make")):
-            items = tuple(self._plain(item, seen) for item in value)
+            items = tuple(self._plain(item, seen, is_for_step) for item in value)
             return value if all(map(operator.is_, items, value)) else getattr(value, "_make", tuple)(items)
-        if dataclasses.is_dataclass(type(value)) and id(value) not in seen:
+        is_record = dataclasses.is_dataclass(type(value))
+        if (is_record or type(value) in _CONTAINERS) and id(value) not in seen:
             seen.add(id(value))
-            for field in dataclasses.fields(value):
-                item = getattr(value, field.name, None)
-                if self.has_returned and (plain := self._plain(item, seen)) is not item:
-                    object.__setattr__(value, field.name, plain)
-        # While the clock is ahead, the role still needs its own readings.
-        if type(value) in _CONTAINERS and self.has_returned and id(value) not in seen:
-            seen.add(id(value))
-            for key, item in list(value.items() if isinstance(value, dict) else enumerate(value)):
-                if (plain := self._plain(item, seen)) is not item:
-                    value[key] = plain
+            for key, item in _members(value):
+                # While the clock is ahead, the role still needs its own readings.
+                if (plain := self._plain(item, seen, is_for_step)) is not item and self.has_returned:
+                    (object.__setattr__ if is_record else operator.setitem)(value, key, plain)
         return value
 
     def warn(self) -> None:
@@ -126,12 +133,24 @@ def real_time(when: float, clock: ReplayClock | None) -> float:
     """When a deadline passes on the real clock, if the role with `clock` sets it."""
     if isinstance(when, Reading):
         return _stored(when) - (when.clock.skipped if when.clock is clock else when.lead)
-    return when - clock.lead if clock is not None and clock.has_plain_times else when
+    if clock is None or not (clock.lead and (clock.has_plain_times or when in clock.held)):
+        return when
+    if clock.has_plain_times and clock.is_finished:
+        clock.warn()
+    return when - clock.lead
+
+
+def _members(value: Any) -> list[tuple[Any, Any]]:
+    if dataclasses.is_dataclass(value):
+        return [(field.name, getattr(value, field.name, None)) for field in dataclasses.fields(value)]
+    return list(value.items() if isinstance(value, dict) else enumerate(value))
 
 
 def _stored(number: float) -> float:
     if isinstance(number, Reading):
         number.is_used = True
+        if not number.clock.is_current():
+            number.clock.note_foreign_use()
     return float.__float__(number) if isinstance(number, float) else number
 
 
@@ -152,6 +171,8 @@ class Reading(float):
 
     __slots__ = ("clock", "is_time", "is_used", "lead")
 
+    is_held: ClassVar[bool] = True
+    """False if only asyncio has it."""
     clock: ReplayClock
     is_time: bool
     is_used: bool
@@ -163,15 +184,17 @@ class Reading(float):
             return float(seconds)
         self = super().__new__(cls, seconds)
         self.clock, self.lead, self.is_time, self.is_used = clock, lead, is_time, False
-        clock.readings += 1
+        if cls.is_held:
+            clock.held[float.__float__(self)] += 1
         clock.ambiguous += not is_time
         return self
 
     def __del__(self) -> None:
-        self.clock.readings -= 1
-        self.clock.ambiguous -= not self.is_time
-        if self.is_time and not (self.is_used or self.clock.is_finished):
-            self.clock.has_plain_times = True
+        clock, seconds = self.clock, float.__float__(self)
+        if self.is_held and (others := clock.held.pop(seconds, 1) - 1):
+            clock.held[seconds] = others
+        clock.ambiguous -= not self.is_time
+        clock.has_plain_times |= self.is_time and not (self.is_used or clock.has_returned)
 
     def __float__(self) -> float:
         self.clock.has_plain_times |= self.is_time and self.clock.is_current()
@@ -239,6 +262,7 @@ class Reading(float):
             return other._compared_with(self)[::-1]
         if other.clock is not clock:
             return _stored(self) - self.lead, _stored(other) - other.lead
+        clock.is_measured = True
         # This also holds in a thread that has no context, such as an executor's.
         return _stored(self), _stored(other)
 

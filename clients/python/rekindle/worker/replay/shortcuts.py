@@ -28,6 +28,8 @@ class _Limit(float):
 class _LimitedReading(_Limit, Reading):
     """A deadline from the clock of a replaying role."""
 
+    is_held = False
+
 
 def _recorded(seconds: Any, is_deadline: bool = False) -> Any:
     run = current_run.get()

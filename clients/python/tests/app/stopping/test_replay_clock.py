@@ -1,6 +1,7 @@
 """A replay skips the waits of asyncio. Its role can measure them, and the real clock still applies."""
 
 import asyncio
+import contextvars
 import copy
 import dataclasses
 import json
@@ -47,17 +48,17 @@ def replayed(provider, body, logs=None):
     return seen[1]
 
 
-def test_a_replay_measures_its_sleep_and_agrees_with_the_real_clock(make_provider):
+def test_a_replay_measures_its_sleep_and_shares_no_time_from_the_future(make_provider):
     async def body(seconds):
         loop = asyncio.get_running_loop()
         began = loop.time()
         deadline = began + seconds
         await asyncio.sleep(seconds)
         now, margin = loop.time(), deadline - 1
-        return lambda: (loop.time() - began, now >= deadline, loop.time() > margin, loop.time() > time.monotonic(), began, now)
+        return lambda: (loop.time() - began, now >= deadline, loop.time() > margin, began, now)
 
     elapsed, *facts, began, now = replayed(make_provider(evict_after=0.01), body)
-    assert (elapsed >= HOUR, facts) == (True, [True, True, False])
+    assert (elapsed >= HOUR, facts) == (True, [True, True])
     # A rate limiter would hand these to another session.
     assert time.monotonic() - HOUR / 2 < began <= now <= time.monotonic()
 
@@ -134,6 +135,31 @@ def deadline_in_a_model(now):
     return lambda: now() > budget.deadline
 
 
+def kept_start_in_a_model(now):
+    class Timing(pytest.importorskip("pydantic").BaseModel):
+        began: float
+
+    began = now()
+    timing = Timing(began=began)
+    return lambda: now() > timing.began + HOUR / 2 and now() > began
+
+
+def used_start_in_json(now):
+    began = now()
+    text, _ = json.dumps(began), now() - began
+    return lambda: now() > json.loads(text) + HOUR / 2
+
+
+def kept_start_in_later_json(now):
+    began = now()
+
+    def is_late():
+        first, last = json.loads(json.dumps([began, now()]))
+        return last - first > HOUR / 2
+
+    return is_late
+
+
 def start_in_a_timedelta(now):
     began = timedelta(seconds=now())
     return lambda: timedelta(seconds=now()) - began > timedelta(seconds=HOUR / 2)
@@ -154,7 +180,11 @@ def deadline_with_a_fractional_margin(now):
 
 
 @pytest.mark.parametrize(
-    "begin", [deadline_in_a_model, start_in_a_timedelta, start_in_a_sum, deadline_with_a_margin, deadline_with_a_fractional_margin]
+    "begin",
+    [
+        deadline_in_a_model, kept_start_in_a_model, used_start_in_json, kept_start_in_later_json, start_in_a_timedelta, start_in_a_sum,
+        deadline_with_a_margin, deadline_with_a_fractional_margin,
+    ],
 )
 def test_a_copy_of_a_reading_measures_a_replayed_sleep_after_the_replay(make_provider, begin):
     async def body(seconds):
@@ -342,6 +372,43 @@ def test_a_token_bucket_does_not_move_the_clock_and_later_readings_are_plain(mak
 
     refilled_at = time.monotonic()
     assert replayed(make_provider(evict_after=0.01), body) == (True, True, float)
+
+
+def test_a_role_that_shares_a_limiter_returns_to_the_real_clock(make_provider):
+    async def body(seconds):
+        now = asyncio.get_running_loop().time
+        last = now()
+        await asyncio.sleep(seconds)
+
+        def use_beside_another_session():
+            idle = contextvars.Context().run(lambda: now() - last)
+            return idle >= 0, now() - last > HOUR / 2, now() <= time.monotonic(), type(now())
+
+        return use_beside_another_session
+
+    assert replayed(make_provider(evict_after=0.01), body) == (True, True, True, float)
+
+
+@pytest.mark.parametrize("deadline", ["real", "kept copy", "copy"])
+def test_a_role_that_measures_a_replayed_sleep_sets_a_timer_with_a_plain_deadline(make_provider, deadline):
+    async def body(seconds):
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        await asyncio.sleep(seconds)
+
+        def set_timer():
+            when = (time.monotonic() if deadline == "real" else loop.time()) + HOUR / 2
+            plain = json.loads(json.dumps(when))
+            if deadline == "copy":
+                del when
+            timer = loop.call_at(plain, int)
+            timer.cancel()
+            return loop.time() - began, timer.when() - time.monotonic()
+
+        return set_timer
+
+    elapsed, delay = replayed(make_provider(evict_after=0.01), body)
+    assert elapsed >= HOUR and HOUR / 4 < delay <= HOUR / 2
 
 
 def test_a_timer_for_the_real_clock_is_not_due_after_a_skipped_sleep(make_provider):
