@@ -5,29 +5,30 @@ The lead is subtracted when another session uses the reading, for example throug
 as the role does, so that they can measure the time between two of them.
 
 When the replay ends, the clock returns to the real time, and its readings are shifted by the same amount. Their copies cannot be shifted, and
-C code makes copies unseen. So a role that holds or compares readings keeps its lead until a step or another session uses one of them.
+C code makes copies unseen. So a role that holds or compares readings keeps its lead until other code shares one of them, as through a limiter.
 
-It keeps the lead for good if it is known to have plain times: it has converted a reading, compared one with a later plain deadline, or freed
-one unused. So it does if it holds a reading minus a plain float, which may be a time or a duration.
+It keeps the lead for good if it is known to have plain times: it has converted a reading, given one to a step, compared one with a later plain
+deadline, or freed one unused. So it does if it holds a reading minus a plain float, which may be a time or a duration.
 """
 
 from __future__ import annotations
 
-import dataclasses
 import math
 import operator
 import time
-from collections import Counter, OrderedDict, defaultdict, deque
+from collections import Counter
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, ClassVar
 
 from ...codecs import exact
+from ...codecs.state import SCALARS
+from ..values import kinds
 
 step_clock: ContextVar[ReplayClock | None] = ContextVar("rekindle_step_clock", default=None)
 """Set in the code of a step whose role has a `ReplayClock`."""
 
-_CONTAINERS = (list, deque, dict, defaultdict, OrderedDict)
+_MAX_DEPTH = 32
 
 
 class ReplayClock:
@@ -93,33 +94,44 @@ class ReplayClock:
         self._is_shared = True
         self.has_returned |= self.is_finished and not (self.has_plain_times or self.ambiguous)
 
-    def plain_arguments(self, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        """Replaces its readings in a step's arguments, because some serialisers refuse them."""
+    def plain_arguments(self, function: Any, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        """Replaces its readings in a step's function and arguments, because some serialisers refuse them. Returns the arguments."""
         if not self.held:
             return arguments, keywords
-        seen: set[int] = set()
-        return self._plain(arguments, seen, True), {name: self._plain(value, seen, True) for name, value in keywords.items()}
+        _, arguments, values = self._plain((function, arguments, tuple(keywords.values())), set())
+        return arguments, dict(zip(keywords, values))
 
     def plain(self, value: Any) -> Any:
-        """Replaces its readings in a value, because C code would not shift them. Lists, dicts and dataclasses are changed in place."""
-        return self._plain(value, set(), False) if self.held else value
+        """Replaces its readings in a value, because C code would not shift them. While it is ahead, they need no shift."""
+        return self._plain(value, set()) if self.held and self.has_returned else value
 
-    def _plain(self, value: Any, seen: set[int], is_for_step: bool) -> Any:
+    def _plain(self, value: Any, seen: set[int], depth: int = 0) -> Any:
+        """Mutable objects are changed in place."""
         if isinstance(value, Reading) and value.clock is self:
-            if is_for_step:
-                self.note_foreign_use()
+            self._note_copy()
             return _stored(value) - (self.skipped - self.lead) * value.is_time
-        if type(value) is tuple or (isinstance(value, tuple) and hasattr(value, "_make")):
-            items = tuple(self._plain(item, seen, is_for_step) for item in value)
-            return value if all(map(operator.is_, items, value)) else getattr(value, "_make", tuple)(items)
-        is_record = dataclasses.is_dataclass(type(value))
-        if (is_record or type(value) in _CONTAINERS) and id(value) not in seen:
+        if type(value) in SCALARS or id(value) in seen or depth > _MAX_DEPTH:
+            return value
+        if (kind := kinds.of(value, is_whole=True)) is None or kind in (kinds.ENCODED, kinds.SET, *kinds.ARRAYS):
+            return value
+        if not isinstance(value, tuple):
             seen.add(id(value))
-            for key, item in _members(value):
-                # While the clock is ahead, the role still needs its own readings.
-                if (plain := self._plain(item, seen, is_for_step)) is not item and self.has_returned:
-                    (object.__setattr__ if is_record else operator.setitem)(value, key, plain)
+        items = kind.read(value)
+        replaced = [self._plain(item, seen, depth + 1) for item in items]
+        if all(map(operator.is_, items, replaced)):
+            return value
+        if type(value) is tuple or (isinstance(value, tuple) and hasattr(value, "_make")):
+            return getattr(value, "_make", tuple)(replaced)
+        if kind.write is not None:
+            kind.write(value, replaced)
         return value
+
+    def _note_copy(self) -> None:
+        """A plain number with the lead can return to the role, or meet a step's real clock."""
+        if not self.has_returned:
+            self.has_plain_times = True
+            if self.skipped:
+                self.warn()
 
     def warn(self) -> None:
         """Notes that the role may mean the real clock, which would give another result."""
@@ -138,12 +150,6 @@ def real_time(when: float, clock: ReplayClock | None) -> float:
     if clock.has_plain_times and clock.is_finished:
         clock.warn()
     return when - clock.lead
-
-
-def _members(value: Any) -> list[tuple[Any, Any]]:
-    if dataclasses.is_dataclass(value):
-        return [(field.name, getattr(value, field.name, None)) for field in dataclasses.fields(value)]
-    return list(value.items() if isinstance(value, dict) else enumerate(value))
 
 
 def _stored(number: float) -> float:

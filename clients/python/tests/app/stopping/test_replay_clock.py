@@ -220,24 +220,74 @@ def test_the_timers_of_asyncio_leave_the_clock_real(make_provider):
     assert (replayed(make_provider(evict_after=0.01), body, logs), logs) == (True, [])
 
 
-def test_a_step_gets_readings_as_plain_numbers(make_provider):
+class Job:
+    def __init__(self, began):
+        self.began = began
+
+    def kind(self):
+        return type(self.began).__name__
+
+
+@pytest.mark.parametrize("has_margin", [False, True])
+def test_a_step_gets_readings_as_plain_numbers(make_provider, has_margin):
     provider = make_provider(evict_after=0.01)
 
-    def store(at, record, *, again):
-        return [type(it).__name__ for it in (at, record["times"][0], record["pair"][0], again)], at <= time.monotonic()
+    def store(at, record, job, *, again):
+        return [type(it).__name__ for it in (at, record["times"][0], record["pair"][0], job.began, again)]
 
     @provider.app.workflow
     async def flow(ctx):
+        now = asyncio.get_running_loop().time
         await asyncio.sleep(0.05)
-        at = asyncio.get_running_loop().time()
+        at, captured, margin = now(), now(), has_margin and now() - 0.5
         await ctx.signal("end")
-        return await ctx.step("store", store, at, {"times": [at], "pair": (at, 1)}, again=at)
+        kinds = await ctx.step("store", store, at, {"times": [at], "pair": (at, 1)}, Job(at), again=at)
+        kinds += [await ctx.step("receiver", Job(at).kind), await ctx.step("closure", lambda: type(captured).__name__)]
+        return kinds, margin <= captured <= now()
 
     with provider.serve() as client:
         handle = client.start(flow)
         until(lambda: handle.status().status == "waiting")
         handle.send("end")
-        assert handle.result(TIMEOUT) == [["float"] * 4, True]
+        assert handle.result(TIMEOUT) == [["float"] * 7, True]
+
+
+def test_copies_of_readings_keep_their_order_after_a_step_has_got_one(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        now = asyncio.get_running_loop().time
+        runs.append(None)
+        await asyncio.sleep(HOUR if runs[1:] else 0.05)
+        began = now()
+        await ctx.signal("end")
+        deadline = await ctx.step("echo", lambda deadline: deadline, now() + HOUR / 2)
+        first, last = json.loads(json.dumps([began, now()]))
+        return first <= last < deadline
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().status == "waiting")
+        handle.send("end")
+        assert handle.result(TIMEOUT) is True
+
+
+def test_a_step_gets_a_real_deadline_from_a_role_that_has_only_slept(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        runs.append(None)
+        await asyncio.sleep(HOUR if runs[1:] else 0.05)
+        await ctx.signal("end")
+        return await ctx.step("left", lambda deadline: deadline - time.monotonic(), asyncio.get_running_loop().time() + 60)
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().status == "waiting")
+        handle.send("end")
+        assert handle.result(TIMEOUT) <= 60
 
 
 @pytest.mark.parametrize("first", ["reading", "reading and a copy", "copy"])
