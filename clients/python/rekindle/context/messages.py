@@ -20,6 +20,7 @@ from ..errors import Timeout, UsageError
 from ..message import Message
 from ..worker.replay import places
 from ..worker.transport.introspection import Answer
+from ..worker.values.clock_readings import without_readings
 from .base import Base
 
 if TYPE_CHECKING:
@@ -43,7 +44,7 @@ class Messages(Base):
         Raises:
             PayloadError: The payload cannot be encoded or exceeds 256 MiB.
         """
-        payload = self._run.without_readings(payload)
+        payload = without_readings(self._run.clock, payload)
         encoded = codecs.check_size(plain.encode_message(payload), "the message", codecs.MESSAGE_BYTES)
         await self._send_encoded(to, label, encoded)
 

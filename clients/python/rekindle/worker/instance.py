@@ -36,6 +36,7 @@ from .stopping.stop import Stop, end_tasks
 from .transport import Header
 from .transport.introspection import Answer
 from .values import mutations, packages
+from .values.clock_readings import without_readings
 
 if TYPE_CHECKING:
     from .host import Host
@@ -445,7 +446,7 @@ class Instance:
         if role is not self._app.first_role:
             return _NO_VALUE
         try:
-            return codecs.check_size(codecs.encode(self.run.without_readings(value)), "it")
+            return codecs.check_size(codecs.encode(without_readings(self.run.clock, value)), "it")
         except PayloadError as error:
             raise TerminalError(f"the result of role `{role.name}` cannot be saved: {error}") from None
 

@@ -22,13 +22,9 @@ from contextvars import ContextVar
 from typing import Any, ClassVar
 
 from ...codecs import exact
-from ...codecs.state import SCALARS
-from ..values import kinds
 
 step_clock: ContextVar[ReplayClock | None] = ContextVar("rekindle_step_clock", default=None)
 """Set in the code of a step whose role has a `ReplayClock`."""
-
-_MAX_DEPTH = 32
 
 
 class ReplayClock:
@@ -94,44 +90,13 @@ class ReplayClock:
         self._is_shared = True
         self.has_returned |= self.is_finished and not (self.has_plain_times or self.ambiguous)
 
-    def plain_arguments(self, function: Any, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        """Replaces its readings in a step's function and arguments, because some serialisers refuse them. Returns the arguments."""
-        if not self.held:
-            return arguments, keywords
-        _, arguments, values = self._plain((function, arguments, tuple(keywords.values())), set())
-        return arguments, dict(zip(keywords, values))
-
-    def plain(self, value: Any) -> Any:
-        """Replaces its readings in a value, because C code would not shift them. While it is ahead, they need no shift."""
-        return self._plain(value, set()) if self.held and self.has_returned else value
-
-    def _plain(self, value: Any, seen: set[int], depth: int = 0) -> Any:
-        """Mutable objects are changed in place."""
-        if isinstance(value, Reading) and value.clock is self:
-            self._note_copy()
-            return _stored(value) - (self.skipped - self.lead) * value.is_time
-        if type(value) in SCALARS or id(value) in seen or depth > _MAX_DEPTH:
-            return value
-        if (kind := kinds.of(value, is_whole=True)) is None or kind in (kinds.ENCODED, kinds.SET, *kinds.ARRAYS):
-            return value
-        if not isinstance(value, tuple):
-            seen.add(id(value))
-        items = kind.read(value)
-        replaced = [self._plain(item, seen, depth + 1) for item in items]
-        if all(map(operator.is_, items, replaced)):
-            return value
-        if type(value) is tuple or (isinstance(value, tuple) and hasattr(value, "_make")):
-            return getattr(value, "_make", tuple)(replaced)
-        if kind.write is not None:
-            kind.write(value, replaced)
-        return value
-
-    def _note_copy(self) -> None:
-        """A plain number with the lead can return to the role, or meet a step's real clock."""
+    def copy_of(self, reading: Reading) -> float:
+        """A plain number for one of its readings. One with the lead can return to the role, or meet a step's real clock."""
         if not self.has_returned:
             self.has_plain_times = True
             if self.skipped:
                 self.warn()
+        return _stored(reading) - (self.skipped - self.lead) * reading.is_time
 
     def warn(self) -> None:
         """Notes that the role may mean the real clock, which would give another result."""
