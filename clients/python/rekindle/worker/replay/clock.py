@@ -7,8 +7,8 @@ as the role does, so that they can measure the time between two of them.
 When the replay ends, the clock returns to the real time, and its readings are shifted by the same amount. Their copies cannot be shifted, and
 C code makes copies unseen. So a role that holds or compares readings keeps its lead until other code shares one of them, as through a limiter.
 
-It keeps the lead for good if it is known to have plain times: it has converted a reading, given one to a step, compared one with a later plain
-deadline, or freed one unused. So it does if it holds a reading minus a plain float, which may be a time or a duration.
+It never loses the lead if it is known to have plain times: it has converted a reading, given one to a step, compared one with a later plain
+deadline, or freed one unused. The same applies if it holds a reading minus a plain float, which may be a time or a duration.
 """
 
 from __future__ import annotations
