@@ -332,7 +332,8 @@ class SlottedSpan:
 NamedSpan = namedtuple("NamedSpan", "began ended")
 
 
-def test_readings_from_both_sides_of_a_replay_keep_their_order_when_they_are_encoded(make_provider):
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_readings_from_both_sides_of_a_replay_keep_their_order_when_they_are_encoded(make_provider, is_shared):
     provider, runs = make_provider(evict_after=0.01), []
 
     @provider.app.workflow
@@ -342,6 +343,9 @@ def test_readings_from_both_sides_of_a_replay_keep_their_order_when_they_are_enc
         await asyncio.sleep(HOUR if runs[1:] else 0.05)
         began = now()
         await ctx.signal("end")
+        if is_shared:
+            # Use outside the role moves its clock back, so the earlier reading has to be shifted.
+            contextvars.Context().run(lambda: now() - began)
         dumped = await ctx.step("dump", lambda span: json.dumps(vars(span)), Span(began, now()))
         await ctx.output({"began": began, "ended": now()})
         await ctx.output(SlottedSpan(began, now()))
