@@ -71,7 +71,7 @@ from .worker.scope import current
 from .worker.steps import heartbeat, idempotency_key, last_heartbeat, remaining_time, step_attempt, step_cancelled
 from .workflows import Protocol
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 # Stubs that users generate from the .proto files form the package `rekindle.v1`, which this package would otherwise
 # hide.

@@ -210,7 +210,7 @@ impl Level {
     /// The lowest level that this build supports.
     pub const LOWEST: Level = Level::FIRST;
     /// The highest level that this build supports.
-    pub const HIGHEST: Level = Level(11);
+    pub const HIGHEST: Level = Level(12);
 
     /// Whether this level includes the feature.
     pub const fn has(self, feature: Feature) -> bool {

@@ -23,7 +23,7 @@ use crate::fixture::machine_at;
 const MAX_LOG_BYTES: usize = 16 << 10;
 
 /// The highest level that a release supports. Its logs and those of lower levels are never recorded again.
-const RELEASED: Level = Level(10);
+const RELEASED: Level = Level(11);
 
 fn is_being_recorded(level: Level) -> bool {
     level > RELEASED && std::env::var_os("REWRITE").is_some()
