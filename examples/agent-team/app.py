@@ -15,7 +15,7 @@ import rekindle
 MAX_TASKS = 10
 MAX_REVISIONS = 3
 
-app = rekindle.App("agent-team", protocol="protocol.scr", edition=3)
+app = rekindle.App("agent-team", protocol="protocol.scr")
 model = os.environ.get("MODEL")
 planning = Agent(model or scripted.PLANNER, instructions="Name the next coding task, or answer DONE.")
 coding = Agent(model or scripted.CODER, instructions="Answer with only the code for the task.")

@@ -51,7 +51,7 @@ def reverse(_balance: int, bank: Path, account: str, amount: int) -> None:
     book(bank, account, -amount)
 
 
-app = rekindle.App("bank-transfer", protocol="transfer.scr", edition=3)
+app = rekindle.App("bank-transfer", protocol="transfer.scr")
 
 
 @app.role("source")

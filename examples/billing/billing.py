@@ -11,7 +11,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 import rekindle
 from rekindle import sql
 
-app = rekindle.App("billing", edition=3)
+app = rekindle.App("billing")
 
 Action = Literal["renew", "cancel"]
 

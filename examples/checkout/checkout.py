@@ -34,7 +34,7 @@ def charge_card(order: Order) -> Receipt:
     return Receipt(order.id, order.amount, charge=rekindle.idempotency_key())
 
 
-app = rekindle.App("checkout", protocol="checkout.scr", edition=3)
+app = rekindle.App("checkout", protocol="checkout.scr")
 
 
 @app.role("shop")

@@ -12,7 +12,7 @@ REVIEW_ABOVE = 500
 RETRY = rekindle.Retry(attempts=5, initial="1s")
 
 log = logging.getLogger(__name__)
-app = rekindle.App("saga", protocol="saga.scr", timeout="3d", edition=3)
+app = rekindle.App("saga", protocol="saga.scr", timeout="3d")
 app.external("manager")
 
 

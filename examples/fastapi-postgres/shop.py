@@ -12,7 +12,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection, create_async_engine
 import rekindle
 from rekindle import sql
 
-app = rekindle.App("shop", edition=3)
+app = rekindle.App("shop")
 engine = create_async_engine(
     os.environ["DATABASE_URL"].replace("postgresql:", "postgresql+asyncpg:"),
     # The server releases the locks of a process that freezes inside a transaction.

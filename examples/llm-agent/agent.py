@@ -11,7 +11,7 @@ import rekindle
 
 MAX_TURNS = 10
 
-app = rekindle.App("agent", protocol="agent.scr", timeout="10m", edition=3)
+app = rekindle.App("agent", protocol="agent.scr", timeout="10m")
 
 
 async def think(ctx: rekindle.Context, transcript: list[str]) -> tuple[str, list[ToolCall]]:

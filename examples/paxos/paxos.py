@@ -27,7 +27,7 @@ class State:
     accepted: Proposal = field(default_factory=Proposal)
 
 
-app = rekindle.App("paxos", edition=3)
+app = rekindle.App("paxos")
 
 
 @app.role("proposer", count=2)

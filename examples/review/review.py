@@ -2,7 +2,7 @@ from steps import ROUNDS, Draft, Order, Verdict, charge, check_facts, mail_link,
 
 import rekindle
 
-app = rekindle.App("review", protocol="review.scr", edition=3)
+app = rekindle.App("review", protocol="review.scr")
 app.external("approver")
 
 

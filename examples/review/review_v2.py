@@ -4,7 +4,7 @@ from steps import ROUNDS, Draft, Order, Verdict, charge, check_facts, mail_link,
 
 import rekindle
 
-app = rekindle.App("review", protocol="review_v2.scr", edition=3)
+app = rekindle.App("review", protocol="review_v2.scr")
 app.external("approver")
 
 

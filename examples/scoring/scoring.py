@@ -35,7 +35,7 @@ def write(path: str, offset: int, line: bytes) -> None:
         os.fsync(file.fileno())
 
 
-app = rekindle.App("scoring", edition=3)
+app = rekindle.App("scoring")
 
 
 @app.role("writer")

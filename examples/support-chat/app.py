@@ -15,7 +15,7 @@ from rekindle.pydantic_ai import Durability, ProtocolTools
 REMEMBERED_TURNS = 10
 PRICES = {"A-1": 40, "A-2": 250}
 
-app = rekindle.App("support-chat", protocol="protocol.scr", edition=3)
+app = rekindle.App("support-chat", protocol="protocol.scr")
 agent = Agent(
     os.environ.get("MODEL") or MODEL,
     instructions="You help the customers of a shop. Check an order before you refund it.",

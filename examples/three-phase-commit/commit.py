@@ -21,7 +21,7 @@ class Scenario:
     """`preCommit` or `doCommit`."""
 
 
-app = rekindle.App("three-phase-commit", protocol="commit.scr", edition=3)
+app = rekindle.App("three-phase-commit", protocol="commit.scr")
 
 
 # The first role returns the result. The coordinator cannot, because a timeout may end it.

@@ -38,7 +38,7 @@ def gradient(weights: Array, shard: int) -> Array:
     return np.asarray(features.T @ (scores / scores.sum(1, keepdims=True) - labels))
 
 
-app = rekindle.App("training", edition=3)
+app = rekindle.App("training")
 
 
 @app.role("server")

@@ -62,7 +62,7 @@ def finish(path: Path, id: str, amount: int, decision: str) -> int:
         return int(database.execute("SELECT balance FROM account").fetchone()[0])
 
 
-app = rekindle.App("two-phase-commit", protocol="commit.scr", edition=3)
+app = rekindle.App("two-phase-commit", protocol="commit.scr")
 
 
 @app.role("coordinator")

@@ -10,7 +10,7 @@ import logging
 
 import rekindle
 
-app = rekindle.App("my-app", protocol="protocol.scr", edition=3)
+app = rekindle.App("my-app", protocol="protocol.scr")
 
 SAMPLE = ["one fish", "two fish", "red fish and blue fish", "this one has a little star", "say what a lot of fish"]
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import rekindle
 
-app = rekindle.App("my-app", edition=3)
+app = rekindle.App("my-app")
 
 
 @dataclass(frozen=True)

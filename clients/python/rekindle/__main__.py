@@ -113,7 +113,7 @@ def _dispatch(arguments: list[str]) -> None:
             if request := os.environ.get("REKINDLE_LINT_REQUEST"):
                 from . import lint
 
-                manifest["lint"] = lint.report_for_cli(app, **json.loads(request))
+                manifest["lint"] = lint.report(app, **json.loads(request))
         _write(json.dumps(manifest, indent=2) + "\n", options.out)
     elif options.command == "codegen":
         from .codegen import generate

@@ -29,13 +29,6 @@ HookFunction = TypeVar("HookFunction", bound=Hook)
 SameApp = TypeVar("SameApp", bound="App")
 
 
-class _Default(int):
-    """Differs from a number that the user has passed only by its identity."""
-
-
-_UNNAMED_EDITION: Any = _Default(1)
-
-
 class App:
     """Workflows, or a protocol and the code of its roles, or both. They are deployed together and share workers.
 
@@ -44,11 +37,7 @@ class App:
         protocol: The Scribble file, relative to the file that creates the app, or a `Protocol`. Default: the name plus
             `.scr`. An app that has only workflows needs none.
         global_protocol: Which global protocol of that file, if it has several.
-        edition: The set of rules that the app is written for. New apps use 3, in which a cancellation arrives at the
-            awaited call and cleans up as in asyncio. It includes 2, which stands for `on_orphan="pause",
-            on_change="pause", commit="pipelined", compensate_with="recorded"`. Explicit options win. Default: 1.
-        compensate_with: The default for steps; see `Context.step`. Without one, a session pauses before it compensates
-            with a value that has changed since its step.
+        compensate_with: The default for steps; see `Context.step`.
         timeout: Cancels a session that has not finished in this time.
         keep: How long finished sessions are kept. Default: 7 days.
         max_concurrent: Further sessions are queued.
@@ -66,15 +55,15 @@ class App:
         record_arguments: False keeps step arguments, message payloads and inputs of children out of the timeline.
         record_prompts: False keeps the prompts, replies and tool results of AI agents out of the timeline.
         spread: Run a session's roles on several agents: True, or the label to spread over, such as "zone".
-        on_orphan: What a session does if it does not repeat an effect that a rollback could not undo. "pause" waits
-            for an operator. "report", the default, continues and lists the effect in `orphaned_steps`.
-        on_change: What a session does if a replay requests a recorded call with other arguments. "pause" waits for an
-            operator. "report", the default, uses the recorded outcome and lists the call in `orphaned_steps`.
+        on_orphan: What a session does if it does not repeat an effect that a rollback could not undo. "pause", the
+            default, waits for an operator. "report" continues and lists the effect in `orphaned_steps`.
+        on_change: What a session does if a replay requests a recorded call with other arguments. "pause", the default,
+            waits for an operator. "report" uses the recorded outcome and lists the call in `orphaned_steps`.
         claim_timeout: How long a new effect waits for other tasks and roles to repeat such effects. Default: 5 s.
         keep_checkpoints: How many earlier checkpoints a session keeps, so that their rounds can be repaired or forked.
             By default it keeps the last one while it is small, for repairs only.
-        commit: With "pipelined", a role sees a step's result before it is durable, which saves commits. Nothing leaves
-            the session until then. Default: "sync".
+        commit: With "pipelined", the default, a role sees a step's result before it is durable, which saves commits.
+            Nothing leaves the session until then. With "sync", the role waits.
         environment: Variables for the workers.
         preload: Libraries that an agent imports once, in the process from which it forks the workers, such as
             `["sqlalchemy.orm"]`. Workers then start sooner and share their memory. `serve` and `run` ignore it.
@@ -104,7 +93,7 @@ class App:
         record_arguments: bool = True,
         record_prompts: bool = True,
         spread: bool | str = False,
-        edition: Literal[1, 2, 3] | None = _UNNAMED_EDITION,
+        edition: Literal[3] | None = None,
         compensate_with: Reading | None = None,
         on_orphan: Literal["pause", "report"] | None = None,
         on_change: Literal["pause", "report"] | None = None,
@@ -146,21 +135,17 @@ class App:
         self.role_hooks: list[Around] = []
         durations = {"timeout": timeout, "keep": keep, "evict_after": evict_after, "abort_timeout": abort_timeout}
         durations |= {"stall_timeout": stall_timeout, "claim_timeout": claim_timeout, "takeover": takeover}
-        edition = None if edition is _UNNAMED_EDITION else edition
-        editions.check(edition)
-        self.edition: int | None = edition
-        """None if the app names none. A workflow then has its app's."""
+        self._stored_edition = editions.check(edition)
         _check_choice("on_orphan", on_orphan, "pause", "report")
         _check_choice("on_change", on_change, "pause", "report")
         _check_choice("compensate_with", compensate_with, "live", "recorded")
         if not isinstance(inherit_priority, bool | None):
             raise AppError(f"`inherit_priority` must be True or False, but is {inherit_priority!r}")
         _check_choice("commit", commit, "sync", "pipelined")
-        defaults = editions.defaults(edition)
-        self.compensate_with: Reading | None = compensate_with or defaults.compensate_with
-        self.on_change: str | None = on_change or defaults.on_change
+        self.compensate_with: Reading | None = compensate_with
+        self.on_change: str | None = on_change
         self.settings: dict[str, Any] = _present(
-            commit=commit or defaults.commit,
+            commit=commit or "pipelined",
             global_protocol=global_protocol,
             max_concurrent=_count("max_concurrent", max_concurrent),
             max_concurrent_per_key=_count("max_concurrent_per_key", max_concurrent_per_key),
@@ -169,7 +154,7 @@ class App:
             durable_messages=durable_messages,
             record_arguments=None if record_arguments else False,
             spread=_spread(spread),
-            on_orphan=on_orphan or defaults.on_orphan,
+            on_orphan=on_orphan or "pause",
             keep_checkpoints=_count("keep_checkpoints", keep_checkpoints, least=0),
             # A fixed hash seed makes a set of strings iterate in the same order when another process replays the role.
             environment={"PYTHONHASHSEED": "0", **(environment or {})},
@@ -488,6 +473,9 @@ class App:
 
     def manifest(self, file: str | os.PathLike[str]) -> dict[str, Any]:
         """Describes the app for the cluster. `file` is the Python file that workers load."""
+        for app in (self, *self.workflows.values()):
+            if app._stored_edition is not None:
+                raise AppError(editions.refusal(app.name, app._stored_edition))
         directory, filename = os.path.split(os.path.abspath(file))
         own = self._protocol_keys(directory) if self.has_protocol else {}
         roles = [name for app in (self, *self.workflows.values()) for name in app.roles]

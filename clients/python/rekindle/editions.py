@@ -1,22 +1,19 @@
-"""Turns an edition into named rules. No other file of the SDK compares editions."""
+"""Reads what releases up to 0.8.0 stored for apps of editions 1 and 2: their journals, and the option in their bundles.
+
+No other file of the SDK compares editions.
+"""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 from dataclasses import dataclass, fields
-from typing import NamedTuple
 
 from .errors import AppError
 from .roles import Reading
 
-
-class Defaults(NamedTuple):
-    """For the options that an app does not set. None leaves the choice to a workflow's app, or to the cluster."""
-
-    commit: str | None = None
-    compensate_with: Reading | None = None
-    on_change: str | None = None
-    on_orphan: str | None = None
+_SWITCH = "_REKINDLE_JOURNAL_EDITION"
+"""Lets the project's tests write journals of the earlier format."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,12 +22,8 @@ class Rules:
 
     settles_calls: bool
     """A stop cancels the role's task once, and the next effect waits for the calls whose callers were cancelled."""
-    skips_stopped_start: bool
-    """A role whose session stops before its first run does not start."""
     fails_with_child: bool
     """An uncaught failure of a child fails the session, and does not restart the role."""
-    logs_uncaught_errors: bool
-    """A step's error is a warning, and an error only if it ends the role."""
     records_timeouts: bool
     """The journal has the order between answers and the timeouts of asyncio."""
     signs_waits: bool
@@ -39,6 +32,8 @@ class Rules:
     """Signatures and the watch for changes see slots, private attributes of models and the contents of custom types."""
     checks_changes: bool
     """A change that a replay cannot repeat pauses the first run, and an operator can accept it."""
+    default_reading: Reading | None
+    """What a new step records if no `compensate_with` is declared. It never applies to a step that is already recorded."""
     recollects_values: bool
     """A compensation with recorded values also gets those that its record cannot hold."""
     guards_edits: bool
@@ -49,30 +44,52 @@ class Rules:
     """A table whose reading may lose data is an error."""
 
 
-CURRENT = Rules(*[True] * len(fields(Rules)))
-EARLIER = Rules(*[False] * len(fields(Rules)))
-"""Of editions 1 and 2, which differ only in their defaults."""
-
-_SAFE_DEFAULTS = Defaults(commit="pipelined", compensate_with="recorded", on_change="pause", on_orphan="pause")
+def _rules(is_current: bool) -> Rules:
+    flags = {field.name: is_current for field in fields(Rules) if field.name != "default_reading"}
+    return Rules(default_reading="recorded" if is_current else None, **flags)
 
 
-def check(edition: object) -> None:
-    """Raises `AppError` unless the value is an edition or None."""
+CURRENT = _rules(is_current=True)
+EARLIER = _rules(is_current=False)
+"""Of a journal without the memo of `worker.replay.upgrade`."""
+
+
+def check(edition: object) -> int | None:
+    """Returns the option if it asks for the earlier rules. Such an app imports, because stored bundles contain it.
+
+    Raises:
+        AppError: No release has accepted the value.
+    """
     if edition is not None and (type(edition) is not int or edition not in (1, 2, 3)):
-        raise AppError(f"`edition` must be 1, 2 or 3, but is {edition!r}")
+        raise AppError(f"`edition={edition!r}` is not an option: remove it")
+    return edition if edition in (1, 2) else None
 
 
-def defaults(edition: int | None) -> Defaults:
-    """None is edition 1."""
-    return _SAFE_DEFAULTS if edition in (2, 3) else Defaults()
+def refusal(app: str, edition: int) -> str:
+    """Why an app that asks for the earlier rules starts no new work."""
+    return (
+        f"app `{app}` sets `edition={edition}`, whose rules only the roles that have already started still follow\n"
+        'hint: remove the option, after the steps under "From 0.8.0" in the upgrade guide, docs/guides/operating/upgrades.md'
+    )
+
+
+def held(stored: int | None) -> int | None:
+    """The edition whose rules a role without the memo keeps to its end, given the option in its bundle."""
+    return stored or {"1": 1, "2": 2}.get(os.environ.get(_SWITCH, ""))
+
+
+def implied_reading(edition: int | None) -> Reading | None:
+    """The `compensate_with` that an edition has declared."""
+    return "recorded" if edition == 2 else None
+
+
+def implied_on_change(edition: int | None) -> str:
+    """The `on_change` of an app that declares none."""
+    return "report" if edition == 1 else "pause"
 
 
 def registered(of_app: int | None, of_workflows: Iterable[tuple[str, int | None]]) -> dict[str, int]:
     """What a worker tells its agent: the app's edition under the empty name, and each workflow's that differs."""
-    own = of_app or 1
-    return {"": own} | {name: number for name, number in of_workflows if number and number != own}
-
-
-def rules(edition: int | None) -> Rules:
-    """None is edition 1."""
-    return CURRENT if edition == 3 else EARLIER
+    own = held(of_app) or 3
+    numbers = ((name, held(stored) or 3) for name, stored in of_workflows)
+    return {"": own} | {name: number for name, number in numbers if number != own}

@@ -14,7 +14,7 @@ ALLOWED = {
     "worker/replay/checkpoints/outlines lint/calls lint/clocks lint/reach lint/expressions lint/frames lint/loops lint/operators "
     "lint/patterns lint/sources lint/statements worker/values/assignments",
     "frames": "app serving/roles source_files workflows worker/diagnostics/debugger worker/diagnostics/watchdog "
-    "worker/released/timer_markers worker/replay/places worker/replay/primitives worker/transport/introspection",
+    "worker/steps/timer_markers worker/replay/places worker/replay/primitives worker/transport/introspection",
     "ctypes": "codecs/sets worker/transport/mappings",
 }
 # For each file, the names under which the manual lists its patches.

@@ -17,7 +17,7 @@ LAYERS = {
     "codecs": "codecs connections durations editions errors hooks interactive masking retry roles source_files tracebacks tracing worker.undo "
     "client.models client.rollbacks client.apps_pb2",
     "transport": "worker.transport",
-    "replay": "worker.replay worker.released.crossings worker.released.lines",
+    "replay": "worker.replay worker.released.lines",
     "values": "worker.values worker.released.attributes worker.released.digests",
     "steps": "worker.steps worker.stopping worker.released",
     "diagnostics": "worker.diagnostics",

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 import rekindle
 
-app = rekindle.App("purchase", protocol="../purchase.scr", max_restarts=3, edition=3)
+app = rekindle.App("purchase", protocol="../purchase.scr", max_restarts=3)
 
 
 @dataclass(frozen=True)

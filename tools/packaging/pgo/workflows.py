@@ -4,7 +4,7 @@ import asyncio
 
 import rekindle
 
-app = rekindle.App("training", edition=3)
+app = rekindle.App("training")
 
 
 def release(_booking: object) -> None:

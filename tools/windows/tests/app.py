@@ -9,7 +9,7 @@ from pathlib import Path
 import rekindle
 from rekindle import testing
 
-app = rekindle.App("mixed", edition=3)
+app = rekindle.App("mixed")
 
 
 @rekindle.step(idempotent=True)

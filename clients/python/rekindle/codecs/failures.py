@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import builtins
 import json
-import sys
 
 from ..errors import InvalidRequest, QueueFull, StepError, TerminalError, UnknownSession, printable, summary
 from ..tracebacks import short_traceback
@@ -73,14 +71,3 @@ def decode(content_type: str, body: Body) -> tuple[Exception, bool]:
 def delay_ms(content_type: str, body: Body) -> int | None:
     """Returns the wait before the next attempt, if the step has asked for one."""
     return None if content_type == _REFUSAL_TYPE else exact.decode(content_type, body).get("delay_ms")
-
-
-def is_recorded(error: BaseException) -> bool:
-    """Whether the exception comes from `decode`, was raised from one that does, or groups only such exceptions."""
-    if sys.version_info >= (3, 11) and isinstance(error, builtins.BaseExceptionGroup):
-        return all(map(is_recorded, error.exceptions))
-    seen = set()
-    while error.__cause__ is not None and id(error) not in seen:
-        seen.add(id(error))
-        error = error.__cause__
-    return isinstance(error, StepTraceback)

@@ -10,8 +10,7 @@ from typing import Any
 from .. import codecs, hooks
 from ..errors import PayloadError
 from ..roles import Role
-from ..worker.released import timeouts
-from ..worker.replay import upgrade
+from ..worker.replay import timeouts, upgrade
 from ..worker.replay.checkpoints.progress import NO_STATE
 from ..worker.steps import readings
 from ..worker.transport.introspection import Answer

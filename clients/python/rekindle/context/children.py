@@ -55,7 +55,7 @@ class Children(Steps):
     ) -> Any:
         """Runs a workflow or a deployed app, once however often this role restarts, and returns its result.
 
-        In edition 3, cancelling the awaiting task cancels the child, and the role's next effect waits for its cleanup.
+        Cancelling the awaiting task cancels the child, and the role's next effect waits for its cleanup.
 
         Args:
             app: A name such as "shop.etl", or the workflow's function or the `App`, whose return annotation then decodes

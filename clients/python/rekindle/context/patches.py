@@ -18,15 +18,14 @@ class Patches(Base):
     async def patched(self, name: str, *, each: bool = False) -> bool:
         """Returns whether to take the new code of a change. It is False where the session has already run the old code.
 
-        From edition 3 on, the first answer for a name holds for the rest of the role, so one name can guard several
+        The first answer for a name holds for the rest of the role, so one name can guard several
         places. The call can be removed when no unfinished session has to replay the old code.
 
         For the name of a `patch` block of the protocol, it returns the session's answer, which all roles share.
 
         Args:
             name: Identifies the change. Do not use it again for another one.
-            each: Asks again after an answer of False, so that a loop takes the new code in its next round. Editions 1
-                and 2 always do that.
+            each: Asks again after an answer of False, so that a loop takes the new code in its next round.
         """
         run = self._enter("patched")
         if not (isinstance(name, str) and name.isprintable() and 0 < len(name) <= _MAX_NAME_CHARACTERS):
@@ -40,6 +39,6 @@ class Patches(Base):
         elif not each and (first := (progress.refused_patches or {}).get(name)) and first != (place := places.caller()):
             run.link.warn_once(
                 f"{place}: patch `{name}` is true here, but was false at {first}, so the session mixes old and new code; "
-                "ask once and keep the answer in a variable, or use `edition=3`"
+                "ask once and keep the answer in a variable"
             )
         return answer

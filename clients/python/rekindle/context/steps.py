@@ -15,8 +15,7 @@ from ..durations import Duration, seconds
 from ..errors import UsageError, printable
 from ..retry import Retry
 from ..roles import Reading
-from ..worker.released import timeouts
-from ..worker.replay import places
+from ..worker.replay import places, timeouts
 from ..worker.steps import hedging
 from ..worker.steps.call import Call
 from ..worker.steps.compensations import Compensation, check_reading, needed_keywords
@@ -79,7 +78,7 @@ class Steps(Base):
         """Runs `fn(*args, **kwargs)` and records its result or exception. A replay returns the record instead.
 
         If the awaiting task is cancelled, the call raises at once and is not retried, but its current attempt may still
-        succeed. In edition 3, the role's next effect waits for that attempt, for at most the app's `cancel_grace`. An
+        succeed. The role's next effect waits for that attempt, for at most the app's `cancel_grace`. An
         equal call gets its result. Otherwise it is compensated, or listed in `orphaned_steps` as "unreceived".
 
         Args:
@@ -94,7 +93,7 @@ class Steps(Base):
             compensate: Undoes the step if the session is cancelled, times out or fails. It receives the step's result,
                 followed by `args` and `kwargs` if it requires them, and must be idempotent.
             compensate_with: "recorded" gives the compensation its arguments and captured variables as they were when
-                the step ended, and "live" as they are when it runs. Default: that of the app.
+                the step ended, and "live" as they are when it runs. Default: that of the app, or "recorded".
             kwargs: For `fn`, except `limit`, if it is the name of an `app.limit`, and then `limit_key`. Each attempt
                 waits for that limit. `limit_key` is a value, or a function of the step's arguments that returns one;
                 each value has the whole limit to itself.
@@ -213,8 +212,7 @@ class Steps(Base):
     async def cleanup(self, work: Awaitable[T] | Callable[[], Awaitable[T]]) -> T:
         """Awaits `work` to its end, with all its retries, even if the session stops or this task is cancelled meanwhile.
 
-        A cancellation is raised afterwards. Use it in `finally` blocks, for work that must not be cut short. Below
-        edition 3, a stop still ends the calls that are open.
+        A cancellation is raised afterwards. Use it in `finally` blocks, for work that must not be cut short.
 
         Args:
             work: A coroutine such as `unlock(door)`, or an async function without parameters.

@@ -13,7 +13,6 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from .. import edition_warning
 from ..app import App
 from ..errors import summary
 from ..source_files import is_own
@@ -59,14 +58,6 @@ def report(app: App, directory: str, is_brief: bool) -> dict[str, Any]:
             entry(it.role, it.obstacle, f"role `{it.role}` is not followed: ") for it in verdicts if it.obstacle
         ],
     }
-
-
-def report_for_cli(app: App, directory: str, is_brief: bool) -> dict[str, Any]:
-    """Like `report`. The commands that ask for a brief one deploy the app, and also print the warning about its edition."""
-    found = report(app, directory, is_brief)
-    if is_brief and (text := edition_warning.warning(app)) is not None:
-        found["warnings"].append({"role": "", "file": app.source or "", "line": 1, "message": text, "text": text})
-    return found
 
 
 def _unknown_varies() -> Iterator[Finding]:

@@ -44,7 +44,7 @@ class RoleThread:
     def __init__(self, app: App, state: Any, step_loop: asyncio.AbstractEventLoop | None, max_steps: int | None = None) -> None:
         self.step_loop = step_loop
         self.attempts = AttemptTable()
-        self.editions = editions.registered(app.edition, ((name, it.edition) for name, it in app.workflows.items()))
+        self.editions = editions.registered(app._stored_edition, ((name, it._stored_edition) for name, it in app.workflows.items()))
         self._connections: dict[Lease, Write] = {}
         self._app = app
         self._context = contextvars.copy_context()

@@ -12,7 +12,6 @@ from collections.abc import Iterator
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
-from .. import edition_warning
 from ..app import App
 from ..client import greenlets
 from ..errors import UsageError
@@ -95,7 +94,6 @@ class Serving:
         if find_spec("grpc") is None:
             raise UsageError(f"an attached worker needs grpcio and protobuf\nhint: install `rekindle` for {sys.executable}")
         revision = manifest.describe(self._app, self._options.roles)
-        edition_warning.warn_once(self._app)
         # The cluster starts while gRPC is imported.
         embedded = EmbeddedCluster.unless_configured(self._options.client)
         from .worker import Worker

@@ -65,7 +65,7 @@ class Record(NamedTuple):
 
 
 def is_strict() -> bool:
-    """From edition 3 on, a role and its steps refuse a reading that may lose data."""
+    """A role and its steps refuse a reading that may lose data."""
     attempt = current_attempt.get()
     run = current_run.get() if attempt is None else attempt.call.run
     return run is not None and run.rules.refuses_lossy_tables

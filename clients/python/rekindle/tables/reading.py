@@ -66,7 +66,7 @@ def read_csv(
         verbatim: Keeps surrounding and no-break spaces, decomposed accents, and the apostrophe before a formula.
         header: The number of the header's line, from 1. Default: the first row below any `#` comments.
         columns: The header of each field that the file names differently, or None for a field that keeps its default.
-        allow_empty: Whether a file may have no rows. Default: not from edition 3 on; otherwise it may, with a warning.
+        allow_empty: Whether a file may have no rows. Default: not in a role or its steps; elsewhere it may, with a warning.
 
     Raises:
         CsvError: During iteration, the file is missing, damaged or ambiguous, or a row does not fit. In a map, such a

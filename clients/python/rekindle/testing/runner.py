@@ -173,7 +173,7 @@ def run(
             wait, also in children. Every run has its own steps and idempotency keys. It excludes `crash` and `kill`.
         check: Gets the `Outcome` of the first run and of each cancelled one, before the next begins. It may be async.
         replay: Whether a test without crashes replays each role at its waits and before it returns. By default, it
-            does so in edition 3.
+            does.
         patches_off: The `patch` blocks that the session has off. By default all are on, and further runs, with their own
             steps and results, cover each combination that an older session may have. `[]` omits those.
         play: The roles of other services, or external ones, that the test plays from the protocol. Each has its payloads

@@ -13,12 +13,12 @@ from .diagnostics import logs
 from .idle import IdleSweeper
 from .instance import Instance
 from .loading import Loader
-from .released import timer_markers
 from .replay import primitives, shortcuts, tasks
 from .replay.clock import real_time
 from .replay.resources import Resources
 from .replay.run import RoleRun
 from .replay.scope import current_run
+from .steps import timer_markers
 from .stopping import stragglers
 from .transport import Header, introspection
 from .transport.link import Link, Write

@@ -18,7 +18,7 @@ from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, child_error, summary, terminal_error
 from ..roles import Role
 from .diagnostics import mistakes
-from .released import hash_order, timer_markers
+from .released import hash_order
 from .replay import decoding, patches, upgrade
 from .replay.lineage import ANSWERS
 from .replay.mailbox import Delivery
@@ -26,7 +26,7 @@ from .replay.observation import Observation, describe, log_failure
 from .replay.run import RoleRun
 from .replay.scope import current_run
 from .scope import current_instance
-from .steps import intents
+from .steps import intents, timer_markers
 from .steps.ahead import Forecast
 from .steps.readings import Readings
 from .steps.step import Step, StepTable
@@ -64,8 +64,8 @@ class Instance:
         self.link.on_crash = self._crash
         self.link.on_result = self._take_own_result
         self.run = run
-        run.app_rules = editions.rules(self._app.edition or host.app.edition)
-        run.reading = self._app.compensate_with or host.app.compensate_with
+        run.held_edition = editions.held(self._app._stored_edition)
+        run.reading = self._app.compensate_with or host.app.compensate_with or editions.implied_reading(run.held_edition)
         run.inherits_priority = bool(self._app.inherit_priority)
         self.steps = StepTable(self._app.cancel_grace_ms)
         if run.has_ledger and "remaining_ms" in run.start["ledger"]:
@@ -373,7 +373,7 @@ class Instance:
         return result, None if terminal is None else summary(terminal).removeprefix("TerminalError: ")
 
     async def _end_calls(self, has_failed: bool) -> None:
-        """Ends the tasks, steps and children that outlive the function of a role in edition 3."""
+        """Ends the tasks, steps and children that outlive the function of a role."""
         run, steps = self.run, self.steps
         if not (run.tasks.running or steps.pending or run.children.awaited or run.children.cancelled):
             return
@@ -393,7 +393,7 @@ class Instance:
         is_stopped = self.link.is_aborted or (self.link.is_stopped and isinstance(error, asyncio.CancelledError))
         if error is None or is_stopped or not self.run.cursor.note_failure(error):
             error = None
-        elif self.run.rules.logs_uncaught_errors or not failures.is_recorded(error):
+        else:
             log_failure(describe(self.run), error)
         if self._observation is not None:
             self._observation.end(error)
@@ -412,9 +412,9 @@ class Instance:
         self._prepare_matching(role)
         restored = self._restore(checkpoint) if checkpoint is not None or self._adopted else None
         upgrade.follow(self.run)
+        self._watch_hash_order(role)
         decoding.note_enums(self.run)
-        never_starts = self.run.app_rules.skips_stopped_start and self.run.start.get("stopping") and self._is_first_run()
-        if never_starts or self.run.start.get("undo") == "only":
+        if self.run.start.get("undo") == "only" or self._never_starts():
             self._start_span()
             return _NO_VALUE
         decode = partial(decoding.decode, self.run, decoding.INPUT)
@@ -452,16 +452,24 @@ class Instance:
 
     def _prepare_matching(self, role: Role) -> None:
         run, on_change = self.run, self._app.on_change or self._host.app.on_change
-        run.pauses_on_change = on_change == "pause"
-        if run.pauses_on_change and not run.memos.is_supported:
-            self.link.warn('`on_change="pause"` has no effect until all nodes and agents are upgraded')
+        run.pauses_on_change = (on_change or editions.implied_on_change(run.held_edition)) == "pause"
         packages.record(run)
-        if run.app_rules.guards_edits and run.memos.is_supported:
+        if run.memos.is_supported:
             run.progress.code = f"{run.start['ledger']['matching'].get('build', '')}/{run.resources.code}"
         if run.signs and run.resources.code:
             self.link.write(f'{{"type":"memo","key":"code","value":"{run.resources.code}"}}')
-        if run.resources.lease is not None and (on_change is None or run.has_unsigned):
+
+    def _watch_hash_order(self, role: Role) -> None:
+        run, on_change = self.run, self._app.on_change or self._host.app.on_change
+        has_lenient_records = run.rules is editions.EARLIER and on_change is None
+        if run.resources.lease is not None and (has_lenient_records or run.has_unsigned):
             hash_order.watch(run.tasks, role)
+
+    def _never_starts(self) -> bool:
+        """Whether the session stops before the role's function has ever been called."""
+        if (edition := self._app._stored_edition) is not None:
+            return upgrade.refuse_new_role(self.run, self._app.name, edition, self._is_first_run())
+        return bool(self.run.start.get("stopping")) and self._is_first_run()
 
     def _restore(self, checkpoint: tuple[str, Body] | None) -> Any:
         """Registers the compensations of the steps that the role does not replay, and returns `ctx.restored`."""

@@ -41,7 +41,7 @@ def serve(file: str, module: str | None = None, variable: str | None = None) -> 
     if role := os.environ.get("REKINDLE_WORKER_ROLE"):
         loop.run_until_complete(host.loader.load(role))
     connection.listen(host.receive)
-    registered = editions.registered(app.edition, ((name, it.edition) for name, it in app.workflows.items()))
+    registered = editions.registered(app._stored_edition, ((name, it._stored_edition) for name, it in app.workflows.items()))
     connection.write(0, json.dumps({"type": "hello", "protocol": 2, "shared_memory": buffers.AVAILABLE, "editions": registered}))
     watchdog.start(loop, selector)
     if hasattr(os, "register_at_fork"):

@@ -16,7 +16,7 @@ global protocol Review(role editor, {ROLE if IS_PATCHED else ""} role billing, r
   approve() from approver to editor;
 }}"""
 
-app = rekindle.App("review", protocol=rekindle.Protocol(PROTOCOL), edition=3, evict_after=0.05)
+app = rekindle.App("review", protocol=rekindle.Protocol(PROTOCOL), evict_after=0.05)
 app.external("approver")
 
 

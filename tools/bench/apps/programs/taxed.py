@@ -5,7 +5,7 @@ from pathlib import Path
 
 import rekindle
 
-app = rekindle.App("taxed", edition=3)
+app = rekindle.App("taxed")
 
 
 def _record(kind: str, key: str, cents: int) -> None:

@@ -4,7 +4,7 @@ import random
 
 import rekindle
 
-app = rekindle.App("waiting", edition=3)
+app = rekindle.App("waiting")
 
 
 @rekindle.step(idempotent=True)

@@ -78,7 +78,7 @@ async def play(ctx: rekindle.Context, path: str) -> None:
 
 
 def build(name: str, roles: list[str]) -> rekindle.App:
-    app = rekindle.App(name, edition=3, protocol="work.scr")
+    app = rekindle.App(name, protocol="work.scr")
     for role in roles:
         app.role(role)(play)
     return app

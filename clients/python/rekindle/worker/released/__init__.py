@@ -1,1 +1,1 @@
-"""What only the programs and journals of earlier releases need. These modules are frozen."""
+"""What only the journals of earlier releases need. These modules are frozen."""

@@ -16,7 +16,7 @@ _SET_NAMES = frozenset(("set", "frozenset", "Set", "FrozenSet", "AbstractSet"))
 def watch(tasks: Tasks, role: Role) -> None:
     """Makes the agent stop a replay that swaps two steps or, if the role uses sets, that changes a step's arguments.
 
-    Release 0.4 did so for attached workers. It applies to its journals, and to apps that do not set `on_change`.
+    Release 0.4 did so for attached workers. It applies to its journals, and to those of edition 1, whose calls do not pause on a change.
     """
     is_random, uses_sets = bool(sys.flags.hash_randomization), _uses_sets(role)
     tasks.is_unordered |= is_random or uses_sets

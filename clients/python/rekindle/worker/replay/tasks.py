@@ -149,7 +149,7 @@ class Tasks:
         self.record_timer: Callable[[str, bool], None] | None = None
         """Records that such a timer has cancelled a call. Is set while the role's function runs."""
         self.settles_calls = False
-        """The role's next effect waits for its abandoned calls, as in edition 3."""
+        """The role's next effect waits for its abandoned calls; see `Rules.settles_calls`."""
         self.has_new_cancellation = False
         """A cancelled task may not have run since, so its step may not know that it is abandoned."""
         self.are_ending = False

@@ -1,4 +1,4 @@
-"""Decides which rules a role follows. One that has begun under an earlier edition changes at its next checkpoint."""
+"""Decides which rules a role follows. One that release 0.8.0 or earlier has begun without the memo changes at its next checkpoint."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from .run import RoleRun
 
 _MEMO = "edition/3"
 """The agent reads it too. Its value is the number of the role's earlier calls of `ctx.checkpoint`."""
+_REFUSED = "refused-bundle"
+"""The role has never begun, although this is not its first instance."""
 
 
 def follow(run: RoleRun) -> None:
@@ -14,11 +16,21 @@ def follow(run: RoleRun) -> None:
     if run.rules is editions.CURRENT:
         return
     calls = run.progress.checkpoint_calls
-    if run.app_rules is editions.CURRENT and run.memos.get(_MEMO) is None and _may_change(run):
+    if run.held_edition is None and run.memos.get(_MEMO) is None and _may_change(run):
         run.memos.put(_MEMO, str(calls), lasting=True)
     since = run.memos.get(_MEMO)
     if run.link.has_stops and since is not None and calls >= int(since):
         adopt_current(run)
+
+
+def refuse_new_role(run: RoleRun, app: str, edition: int, is_first_run: bool) -> bool:
+    """Pauses a role that a stored bundle would begin under the earlier rules. Returns True if its session is stopping instead."""
+    if not is_first_run and run.memos.get(_REFUSED) is None:
+        return False
+    if run.start.get("stopping"):
+        return True
+    run.memos.put(_REFUSED, "", lasting=True)
+    run.link.stop_replay(editions.refusal(app, edition))
 
 
 def adopt_current(run: RoleRun) -> None:
@@ -28,8 +40,8 @@ def adopt_current(run: RoleRun) -> None:
 
 def _may_change(run: RoleRun) -> bool:
     if not run.link.has_stops:
-        run.link.warn_once("`edition=3` acts as edition 2 until all nodes and agents are upgraded")
+        run.link.warn_once("the role follows the rules of an earlier release until all nodes and agents are upgraded")
         return False
-    # A stop treats the role's children by the edition that the cluster has stored.
+    # A stop treats the role's children by the rules that the cluster has stored.
     is_quiet = not run.timers or all(timer.done() for timer in run.timers.values())
     return is_quiet and not (run.link.is_stopped or run.start.get("stopping")) and run.recorded.is_repeated(run.progress)

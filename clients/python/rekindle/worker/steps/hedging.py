@@ -45,14 +45,13 @@ def obstacle_to_hedging(*, is_idempotent: bool, is_readonly: bool, has_compensat
 
 
 def _obstacle(call: Call) -> str | None:
-    reason = obstacle_to_hedging(
+    return obstacle_to_hedging(
         is_idempotent=call.idempotent,
         is_readonly=call.readonly,
         has_compensation=call.compensation is not None,
         has_limit=bool(call.limit_field),
         has_timeout=_has_timeout(call),
     )
-    return reason or (None if call.run.app_rules.settles_calls else "that needs edition 3")
 
 
 def _has_timeout(call: Call) -> bool:

@@ -1,6 +1,6 @@
 """Decides whether a compensation gets its live values or the recorded ones, and pauses rather than guess.
 
-The step's own declaration comes first, then the reading that is stored with its outcome, then that of the app.
+The step's own declaration comes first, then the reading that is stored with its outcome, then that which the app declares.
 A pause restarts the role, so the live values that a replay would not rebuild are kept in checkpoints and memos.
 """
 

@@ -91,7 +91,7 @@ def of_value(run: RoleRun, name: str, value: Any) -> dict[str, Any]:
 
 
 def of_wait(run: RoleRun, fields: dict[str, Any], duration_ms: int | None, date_ms: int | None = None) -> dict[str, Any]:
-    """From edition 3 on, every wait and timer has a signature, so that edited code has to return to it.
+    """Every wait and timer has a signature, so that edited code has to return to it.
 
     `fields` is the result of `of_value` for its subject.
     """
@@ -149,7 +149,7 @@ def identity(call: Call, signature: dict[str, Any] | None) -> str:
 
 
 def _walk(run: RoleRun) -> type[Digests]:
-    """A role changes its edition at a checkpoint, after which no earlier record is compared."""
+    """A role changes its rules at a checkpoint, after which no earlier record is compared."""
     return Digests if run.rules.reads_whole_objects else released.Digests
 
 

@@ -36,7 +36,8 @@ _CLASS_NAME = re.compile(r'(\{"\$rk": \["\w+", )"[\w.]+:[^"]+"')
 
 def trailer(run: RoleRun, step: object, count: int, declared: Reading | None) -> bytes:
     """Follows a description, where earlier releases ignore it. It has the step's reading and positional parameters."""
-    return _TRAILER + " ".join([f"{_loading(run)}:{declared or run.reading or ''}", *parameters(step, count)]).encode()
+    chosen = declared or run.reading or run.rules.default_reading
+    return _TRAILER + " ".join([f"{_loading(run)}:{chosen or ''}", *parameters(step, count)]).encode()
 
 
 def reading(description: bytes) -> Reading | None:

@@ -132,7 +132,7 @@ class Step:
         """The previous attempt may have taken effect."""
         self._description = ""
         self._variables: readings.Digests = {}
-        if call.compensation is not None and (call.reading or call.run.reading) != "recorded":
+        if call.compensation is not None and (call.reading or call.run.reading or call.run.rules.default_reading) != "recorded":
             self._variables = readings.digests(call.run, call.compensation)
         call.has_small_arguments = leaves.are_small(call.arguments)
         signature = self._signed = signatures.of_step(call, table.opaque_calls) if call.run.signs and call.place is not None else None

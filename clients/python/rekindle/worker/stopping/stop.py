@@ -1,4 +1,4 @@
-"""Brings a session's stop to a role of edition 3, as `asyncio.run` would on Ctrl-C."""
+"""Brings a session's stop to a role, as `asyncio.run` would on Ctrl-C."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 A task that raises skips its next calls, so a sibling's call may get the key of one of them. A replay in which the
 exception does not recur would give the sibling's outcome to the wrong call.
 
-In edition 3, they also wait until a cancelled task has unwound. The agent must learn of its abandoned calls first.
+They also wait until a cancelled task has unwound. The agent must learn of its abandoned calls first.
 """
 
 from __future__ import annotations

@@ -38,7 +38,7 @@ class Link:
         """The role knows that its session is stopping, through `stop` or `cancel`."""
         self.is_cancelled = False
         self.has_stops = "stops" in start.get("ledger", ())
-        """The agent supports edition 3, and accepts `abandon`."""
+        """The agent supports the current rules, and accepts `abandon`."""
         self.is_closed = False
         """The role's code may no longer call the agent, because the instance has failed or ended."""
         self.is_aborted = False

@@ -1,6 +1,6 @@
 """The attributes that a client fills in as it is used, such as a token or a connection.
 
-Each process has its own values for them. From edition 3 on, a signature omits them, and a replay does not restore them.
+Each process has its own values for them. A signature omits them, and a replay does not restore them.
 """
 
 from __future__ import annotations

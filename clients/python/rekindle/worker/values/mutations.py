@@ -6,7 +6,7 @@ variables, which belong to the process and not to the role.
 
 A *holder* is an object of the app with a connection or a lock. It may be a client, whose data describes a connection that
 a replay does not restore. So its changes never stop a replay. `holders` has the attributes that a replay leaves alone.
-From edition 3 on, the watch is *whole*: it sees all that an object stores, and repeats a holder's data without what `clients` has.
+Under the current rules, the watch is *whole*: it sees all that an object stores, and repeats a holder's data without what `clients` has.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from rekindle.client import apps_pb2 as pb
 from rekindle.client import rejections
 from tools.cluster import TIMEOUT, Cluster, until
 
-app = rekindle.App("patient", edition=3)
+app = rekindle.App("patient")
 
 
 @app.workflow

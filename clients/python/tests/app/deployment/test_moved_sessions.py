@@ -26,7 +26,7 @@ import contextlib
 
 import rekindle
 
-app = rekindle.App("edited", edition=3, protocol=rekindle.Protocol({protocol!r}), evict_after=0.05)
+app = rekindle.App("edited", protocol=rekindle.Protocol({protocol!r}), evict_after=0.05)
 app.external("person")
 
 @rekindle.step(idempotent=True)
@@ -115,7 +115,7 @@ def test_an_external_role_is_prompted_while_the_patch_with_its_question_is_off()
       patch asking { check() from boss to person; }
       yes() from person to boss;
       choice at boss { again() from boss to helper; continue Round; } or { bye() from boss to helper; } } }"""
-    app = rekindle.App("prompted", edition=3, protocol=rekindle.Protocol(protocol))
+    app = rekindle.App("prompted", protocol=rekindle.Protocol(protocol))
     app.external("person")
 
     @app.role("boss")

@@ -32,7 +32,7 @@ CHANGE = "vet() from editor to legal; vetted() from legal to editor;"
 SOURCE = """
 import rekindle
 
-app = rekindle.App({name!r}, edition=3, protocol=rekindle.Protocol({protocol!r}), evict_after=0.05)
+app = rekindle.App({name!r}, protocol=rekindle.Protocol({protocol!r}), evict_after=0.05)
 app.external("owner")
 SAVES = {saves!r}
 EVERY = {{"checkpoint_every": 1}} if SAVES else {{}}
@@ -357,7 +357,7 @@ def test_the_test_kit_covers_a_session_without_the_patch_by_default(tmp_path):
 def test_the_test_kit_sends_each_session_the_signals_that_its_protocol_has():
     protocol = """global protocol Job(role boss, role person) { ask() from boss to person;
       patch renamed { accept() from person to boss; } else { yes() from person to boss; } }"""
-    app, answers = rekindle.App("renamed", edition=3, protocol=rekindle.Protocol(protocol)), []
+    app, answers = rekindle.App("renamed", protocol=rekindle.Protocol(protocol)), []
     app.external("person")
 
     @app.role("boss")

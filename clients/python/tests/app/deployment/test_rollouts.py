@@ -18,7 +18,7 @@ import pydantic
 import rekindle
 
 VERSION = os.environ["VERSION"]
-app = rekindle.App(os.environ["APP"], edition=3, evict_after=0.05)
+app = rekindle.App(os.environ["APP"], evict_after=0.05)
 
 class Payment(pydantic.BaseModel):
     cents: int
@@ -49,7 +49,7 @@ import rekindle
 
 VERSION = os.environ["VERSION"]
 protocol = "global protocol Desk(role desk, role user) { ask() from desk to user; answer() from user to desk; }"
-app = rekindle.App("desk", protocol=rekindle.Protocol(protocol), edition=3, evict_after=0.05)
+app = rekindle.App("desk", protocol=rekindle.Protocol(protocol), evict_after=0.05)
 app.external("user")
 
 @rekindle.step(idempotent=True)

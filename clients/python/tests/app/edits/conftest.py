@@ -2,6 +2,7 @@ import contextlib
 import uuid
 
 import pytest
+from helpers.journals import write_edition
 from helpers.releases import edit, release
 
 from tools.cluster import until
@@ -15,8 +16,9 @@ def roll_out(cluster, client, monkeypatch, tmp_path):
     """
     with contextlib.ExitStack() as stack:
 
-        def roll_out(source, changes, input=None, signals=(), between=lambda: None, edition=None):
-            source = f"import rekindle\napp = rekindle.App('edited-{uuid.uuid4().hex[:8]}', edition={edition})\n{source}"
+        def roll_out(source, changes, input=None, signals=(), between=lambda: None, edition=3):
+            write_edition(monkeypatch, edition)
+            source = f"import rekindle\napp = rekindle.App('edited-{uuid.uuid4().hex[:8]}')\n{source}"
             module = release(monkeypatch, tmp_path, source)
             with module.app.serve(endpoints=cluster.endpoints, version="1"):
                 handle = client.start(module.app.name + ".job" * bool(module.app.workflows), input)

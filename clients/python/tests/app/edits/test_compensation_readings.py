@@ -1,9 +1,10 @@
-"""A compensation whose values have changed since its step runs only under a declared reading."""
+"""A compensation of a step that was recorded without a reading runs with changed values only under a declared one."""
 
 import contextlib
 import uuid
 
 import pytest
+from helpers.journals import SWITCH, write_edition
 from helpers.releases import edit, release
 
 import rekindle
@@ -54,11 +55,14 @@ class Shop:
         self._load, self._endpoints, self._client = load, endpoints, client
         self._name = f"readings-{uuid.uuid4().hex[:8]}"
 
-    def start(self, changes, **options):
+    def start(self, changes, edition=1, **options):
+        """Only the journal up to the wait has the format of that edition."""
         self._source = edit(SOURCE, changes)
-        self.serve(**options)
-        self.handle = self._client.start(f"{self._name}.job")
-        until(lambda: self.handle.status().questions)
+        with pytest.MonkeyPatch.context() as earlier:
+            write_edition(earlier, edition)
+            self.serve(**options)
+            self.handle = self._client.start(f"{self._name}.job")
+            until(lambda: self.handle.status().questions)
 
     def serve(self, step=(), workflow=(), app=(), version="1"):
         self.serving.close()
@@ -95,7 +99,7 @@ def step(arguments):
 PAUSES = {
     "argument": ({}, "order", {"step": LIVE}, 40),
     "new version": ({}, "order", {"step": RECORDED, "version": "2"}, 100),
-    "keyword": (step("order=order, compensate=refund"), "order", {"app": {"edition": 2}}, 100),
+    "keyword": (step("order=order, compensate=refund"), "order", {"app": RECORDED}, 100),
     "partial": (step("compensate=partial(refund, None, order)"), "order", {"app": LIVE}, 40),
     "receiver": (step("compensate=order.refund"), "self", {"step": LIVE}, 40),
     "default": (step("compensate=lambda _, own=order: own.refund()"), "own", {"step": LIVE}, 40),
@@ -119,6 +123,21 @@ def test_a_changed_value_pauses_until_a_reading_is_declared(shop, changes, varia
     assert shop.resume(**remedy) == ("failed", [amount])
 
 
+@pytest.mark.parametrize("changes", [{}, CAPTURED, {"# before": SAVE}], ids=["argument", "captured", "in the state"])
+def test_the_default_never_applies_to_a_recorded_step(shop, changes):
+    shop.start(changes)
+    shop.serve()
+    assert shop.fail() == ("paused", [])
+    assert shop.resume(app=LIVE) == ("failed", [40])
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+def test_a_step_that_has_recorded_its_reading_needs_no_declaration(shop, edition):
+    shop.start({}, edition)
+    shop.serve()
+    assert shop.fail() == ("failed", [100])
+
+
 def test_nothing_is_compensated_before_the_pause_or_by_a_bare_resume(shop):
     shop.start({"# before": "order.due = 40; await charge(Order(7))"})
     shop.handle.cancel()
@@ -127,8 +146,8 @@ def test_nothing_is_compensated_before_the_pause_or_by_a_bare_resume(shop):
 
 
 def test_a_live_object_stays_part_of_a_restored_state(shop):
-    shop.start({"# before": SAVE}, step=LIVE, app={"edition": 2})
-    shop.serve(step=LIVE, app={"edition": 2})
+    shop.start({"# before": SAVE}, step=LIVE, app=RECORDED)
+    shop.serve(step=LIVE, app=RECORDED)
     assert shop.fail() == ("failed", [40])
 
 
@@ -148,7 +167,7 @@ def test_a_change_by_the_previous_compensation_counts(shop):
 
 @pytest.mark.parametrize(
     ("trailer", "options", "amount"),
-    [(b"", {"app": {"edition": 2}}, 40), (b"\n\0step 1f order", {"app": LIVE}, 100), (b"\n\0step 1f order", {"step": LIVE}, 40)],
+    [(b"", {"app": RECORDED}, 40), (b"\n\0step 1f order", {"app": LIVE}, 100), (b"\n\0step 1f order", {"step": LIVE}, 40)],
     ids=["0.4.0", "0.5.0", "0.5.0, declared"],
 )
 def test_a_stored_step_keeps_the_reading_of_its_release(shop, monkeypatch, trailer, options, amount):
@@ -159,16 +178,16 @@ def test_a_stored_step_keeps_the_reading_of_its_release(shop, monkeypatch, trail
     assert shop.fail() == ("failed", [amount])
 
 
-def standalone(name, options, changes):
+def standalone(name, options, changes, environment=()):
     source = edit(SOURCE, {'await ctx.signal("go")': "pass"} | changes)
-    return f"import rekindle\napp = rekindle.App({name!r})\nSTEP, WORKFLOW = {options}, {{}}\n{source}"
+    return f"import rekindle\napp = rekindle.App({name!r}, environment={dict(environment)})\nSTEP, WORKFLOW = {options}, {{}}\n{source}"
 
 
 def test_a_deployed_session_continues_after_an_upgrade(cluster, client, tmp_path):
     ledger, file = tmp_path / "refunds", tmp_path / "app" / "refunding.py"
     file.parent.mkdir()
     changes = {"refunds.append(self.due)": f"print(self.due, file=open({str(ledger)!r}, 'a'), flush=True)"}
-    file.write_text(standalone("refunding", {}, changes))
+    file.write_text(standalone("refunding", {}, changes, {SWITCH: "1"}))
     cluster.cli("deploy", file)
     handle = client.start("refunding.job")
     with pytest.raises(rekindle.SessionPaused, match="uses `order`"):
@@ -183,6 +202,7 @@ def test_a_deployed_session_continues_after_an_upgrade(cluster, client, tmp_path
 
 
 def test_the_test_kit_names_the_variable_too(monkeypatch, tmp_path):
+    write_edition(monkeypatch, 1)
     module = release(monkeypatch, tmp_path, standalone("refunding", {}, {}))
     with pytest.raises(testing.Nondeterminism, match="uses `order`"):
         testing.run(module.job)

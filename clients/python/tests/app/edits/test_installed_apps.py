@@ -16,7 +16,7 @@ APP = """
 import rekindle, packaged_library
 from packaged_models import Cart
 from packaged_space.steps import redeem
-app = rekindle.App("NAME", edition=2, max_restarts=0)
+app = rekindle.App("NAME", max_restarts=0)
 fetch = rekindle.step(packaged_library.fetch)
 
 @app.workflow

@@ -9,7 +9,7 @@ from tools.cluster import TIMEOUT, Cluster, until
 
 HEAD = """
 import os, rekindle
-app = rekindle.App({name!r}, edition=3, protocol=rekindle.Protocol({protocol!r}), evict_after=0.05)
+app = rekindle.App({name!r}, protocol=rekindle.Protocol({protocol!r}), evict_after=0.05)
 
 @rekindle.step
 def note(effect):

@@ -35,7 +35,7 @@ def file(tmp_path):
 
 def test_a_warning_about_a_clock_does_not_fail_the_check(tmp_path):
     (tmp_path / "slow.py").write_text("""import logging, time, rekindle
-app = rekindle.App("slow", edition=3)
+app = rekindle.App("slow")
 
 @app.workflow
 async def flow(ctx):

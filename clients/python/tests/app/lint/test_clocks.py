@@ -10,7 +10,7 @@ from rekindle.lint import report
 APP = """import asyncio, logging, time, rekindle, tenacity
 from datetime import datetime, timedelta
 from tenacity import retry, stop_after_attempt, stop_after_delay as within
-app = rekindle.App("app", edition=3)
+app = rekindle.App("app")
 now = lambda: asyncio.get_running_loop().time()
 POLICY = tenacity.AsyncRetrying(stop=stop_after_attempt(9) | within(2))
 @rekindle.step

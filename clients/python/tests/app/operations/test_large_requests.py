@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 MIB = 1 << 20
 LIMIT_MIB = 1536
-app = rekindle.App("sizes", edition=3)
+app = rekindle.App("sizes")
 
 
 @app.workflow

@@ -11,7 +11,7 @@ from tools.cluster import TIMEOUT, Cluster, until
 
 pytestmark = pytest.mark.slow
 
-app = rekindle.App("memory", edition=3)
+app = rekindle.App("memory")
 
 
 @app.workflow

@@ -136,7 +136,7 @@ def test_the_graph_shows_where_each_role_is(waiting):
 
 def test_a_signal_to_a_role_with_code_is_not_shown_as_its_message(cluster):
     text = "global protocol Relay(role desk, role bank) { approve() from desk to bank; }"
-    app, signals = rekindle.App("relay", edition=3, protocol=rekindle.Protocol(text)), []
+    app, signals = rekindle.App("relay", protocol=rekindle.Protocol(text)), []
 
     @app.role()
     async def desk(ctx):

@@ -12,7 +12,7 @@ from tools.cluster import ROOT, TIMEOUT, Cluster, until
 APP = """
 import rekindle
 
-app = rekindle.App("shop", edition=2)
+app = rekindle.App("shop")
 
 @rekindle.step(idempotent=True, retry=1000)
 def charge():

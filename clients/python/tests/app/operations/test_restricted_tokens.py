@@ -218,7 +218,7 @@ def test_a_token_without_values_operates_a_session(guarded):
 
 
 def test_a_token_without_values_waits_for_a_session_that_returns_nothing(guarded):
-    app = rekindle.App("chores", edition=3)
+    app = rekindle.App("chores")
 
     @app.workflow
     async def sweep(ctx, room: str):

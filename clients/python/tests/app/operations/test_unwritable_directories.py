@@ -10,7 +10,7 @@ from tools.cluster import TIMEOUT, Cluster, Commands
 
 APP = """
 import rekindle
-app = rekindle.App("shop", edition=3)
+app = rekindle.App("shop")
 
 @app.workflow
 async def greet(ctx):

@@ -21,7 +21,7 @@ LOADED = sorted(name for name in sys.modules if not name.startswith("rekindle.")
 
 import rekindle
 
-app = rekindle.App(NAME, edition=3, max_restarts=0, **SETTINGS)
+app = rekindle.App(NAME, max_restarts=0, **SETTINGS)
 
 def inspect():
     own = Path("/proc/self")

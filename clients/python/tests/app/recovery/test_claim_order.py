@@ -106,7 +106,7 @@ def test_concurrent_calls_may_be_claimed_one_after_the_other(cluster):
 
 
 def test_a_limited_read_that_has_waited_for_claims_does_not_wait_again_for_its_permit(cluster):
-    app = rekindle.App(f"reads-{uuid.uuid4().hex}", edition=3, claim_timeout="50ms", on_orphan="report")
+    app = rekindle.App(f"reads-{uuid.uuid4().hex}", claim_timeout="50ms", on_orphan="report")
     app.limit("slot", concurrent=1)
 
     @app.workflow(deterministic=False)
@@ -128,7 +128,7 @@ def test_a_limited_read_that_has_waited_for_claims_does_not_wait_again_for_its_p
 
 def test_concurrent_calls_that_were_postponed_pause_once_each(cluster):
     protocol = "global protocol Ask(role main, role helper) { work() from main to helper; done() from helper to main; }"
-    app = rekindle.App(f"late-{uuid.uuid4().hex}", rekindle.Protocol(protocol), edition=3, claim_timeout="50ms")
+    app = rekindle.App(f"late-{uuid.uuid4().hex}", rekindle.Protocol(protocol), claim_timeout="50ms")
 
     @app.role("main", deterministic=False)
     async def main(ctx):

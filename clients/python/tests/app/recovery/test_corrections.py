@@ -16,7 +16,7 @@ from tools.cluster import TIMEOUT, until
 
 pytestmark = pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
 
-app = rekindle.App(f"mend-{uuid.uuid4().hex}", edition=3, max_restarts=0)
+app = rekindle.App(f"mend-{uuid.uuid4().hex}", max_restarts=0)
 CALLS = defaultdict(list)
 """What has reached the provider, by session."""
 URLS = defaultdict(list)

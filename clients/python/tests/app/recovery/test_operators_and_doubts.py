@@ -37,7 +37,7 @@ def reaches(handle, status):
 @pytest.mark.parametrize("can_settle", [False, True])
 @pytest.mark.parametrize("workflow", ["trip", "parent"])
 def test_a_fork_lists_a_step_in_doubt_that_it_repeats(cluster, workflow, can_settle):
-    app = rekindle.App(f"doubted-fork-{workflow}-{can_settle:d}", edition=2)
+    app = rekindle.App(f"doubted-fork-{workflow}-{can_settle:d}")
 
     @app.workflow
     async def trip(ctx):

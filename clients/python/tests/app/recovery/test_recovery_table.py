@@ -11,7 +11,7 @@ TEAM = '''
 import os, random, signal
 import rekindle
 
-app = rekindle.App("team", edition=3, protocol=rekindle.Protocol("""
+app = rekindle.App("team", protocol=rekindle.Protocol("""
     global protocol Team(role planner, role librarian, role coder) {
       facts(Options) from librarian to planner;
       task(Plan) from planner to coder;

@@ -23,12 +23,12 @@ pytestmark = pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
 PROTOCOL = """global protocol Panel(role chair, role judge[N], role manager) {
   verdict(int) from judge[*] to chair; ask(Any) from chair to manager; approve() from manager to chair;
 }"""
-app = rekindle.App(f"answers-{uuid.uuid4().hex}", protocol=rekindle.Protocol(PROTOCOL), edition=3, max_restarts=0)
+app = rekindle.App(f"answers-{uuid.uuid4().hex}", protocol=rekindle.Protocol(PROTOCOL), max_restarts=0)
 app.external("manager")
 MONTHLY = """
 import rekindle
 
-app = rekindle.App("{name}", edition=3, evict_after=0.05)
+app = rekindle.App("{name}", evict_after=0.05)
 
 @rekindle.step(readonly=True)
 def tax() -> int:
@@ -411,7 +411,7 @@ def test_an_upgrade_reaches_the_fix_of_another_service(cluster):
         return run
 
     def serve(role, function, version):
-        service = rekindle.App(name, protocol=rekindle.Protocol(text), edition=3)
+        service = rekindle.App(name, protocol=rekindle.Protocol(text))
         service.role(role)(function)
         return service.serve(endpoints=cluster.endpoints, version=version, roles=[role])
 

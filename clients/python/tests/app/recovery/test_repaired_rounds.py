@@ -18,7 +18,7 @@ PROTOCOL = """global protocol Panel(role chair, role judge[N], role manager) {
     or { stop() from chair to judge[*]; ask(Any) from chair to manager; approve() from manager to chair; }
   }
 }"""
-app = rekindle.App(f"rounds-{uuid.uuid4().hex}", protocol=rekindle.Protocol(PROTOCOL), edition=3, max_restarts=0)
+app = rekindle.App(f"rounds-{uuid.uuid4().hex}", protocol=rekindle.Protocol(PROTOCOL), max_restarts=0)
 app.external("manager")
 CALLS = defaultdict(list)
 """What has reached the provider, by session."""

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx
 import pytest
 from helpers import APPS
+from helpers.journals import SWITCH
 
 from rekindle import InvalidRequest
 from rekindle.client import apps_pb2, sync
@@ -24,7 +25,7 @@ def cluster(tmp_path_factory):
         source = (APPS / "workflows/repairs.py").read_text()
         programs = {
             "repairs": source,
-            "older": source.replace('"repairs", edition=3', '"older", edition=2'),
+            "older": source.replace('"repairs"', f'"older", environment=dict({SWITCH}="2")'),
             "sale": (APPS / "workflows/repaired_sale.py").read_text(),
         }
         for name, text in programs.items():
@@ -111,7 +112,7 @@ def test_a_charge_past_the_line_is_listed_and_shown_as_still_in_effect(case, clu
     ("app", "undone", "fate", "keys", "orphans"),
     [("repairs", [], "retried", 1, []), ("repairs", ["charge"], "undone", 2, []), ("older", [], "uncompensated", 2, ["charge"])],
 )
-def test_an_equal_call_of_a_step_in_doubt_keeps_its_key_in_edition_3(case, app, undone, fate, keys, orphans):
+def test_an_equal_call_of_a_step_in_doubt_keeps_its_key(case, app, undone, fate, keys, orphans):
     handle = case.start(f"{app}.bill", "charge.unsure")
     assert case.asks() == 0
     case.mend()
@@ -188,7 +189,7 @@ def test_following_a_hint_charges_under_one_key(case):
     assert (handle.result(TIMEOUT), case.keys("charge"), case.orphans()) == (100, 1, [])
 
 
-def test_the_hint_of_an_older_edition_warns_of_the_new_key(case):
+def test_the_hint_of_an_older_journal_warns_of_the_new_key(case):
     handle = case.start("older.watched", "charge.reset")
     assert "gets a new idempotency key" in case.pause()
     charges = case.effects().count("charge 100")

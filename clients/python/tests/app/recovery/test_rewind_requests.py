@@ -4,6 +4,7 @@ import os
 import uuid
 
 import pytest
+from helpers.journals import write_edition
 
 import rekindle
 from rekindle import codecs
@@ -15,7 +16,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
 
 
 def make_app(**options):
-    return rekindle.App(f"rewinds-{uuid.uuid4().hex}", **{"edition": 3} | options)
+    return rekindle.App(f"rewinds-{uuid.uuid4().hex}", **options)
 
 
 def call(client, method, request):
@@ -24,8 +25,9 @@ def call(client, method, request):
 
 @pytest.mark.parametrize("edition", [1, 3])
 @pytest.mark.parametrize(("waits_in_round", "repeated"), [(False, []), (True, [2])])
-def test_a_rewind_of_a_role_stops_at_a_checkpoint_that_was_not_saved(cluster, edition, waits_in_round, repeated):
-    app, charged = make_app(edition=edition), []
+def test_a_rewind_of_a_role_stops_at_a_checkpoint_that_was_not_saved(cluster, monkeypatch, edition, waits_in_round, repeated):
+    write_edition(monkeypatch, edition)
+    app, charged = make_app(), []
 
     @app.workflow(checkpoint_every="1h")
     async def bill(ctx):

@@ -15,7 +15,7 @@ import rekindle
 PROTOCOL = """global protocol P(role lead, role member[N], role person) {{
   go(str) from lead to member[*]; ready() from member[*] to lead; done() from person to lead; stop() from lead to member[*];
 }}"""
-app = rekindle.App("{name}", protocol=rekindle.Protocol(PROTOCOL), edition=3, evict_after=600, takeover=2)
+app = rekindle.App("{name}", protocol=rekindle.Protocol(PROTOCOL), evict_after=600, takeover=2)
 app.external("person")
 
 @rekindle.step(idempotent=True)

@@ -206,7 +206,7 @@ PROTOCOL = """global protocol Two(role shop, role manager) {
   name(int) from shop to manager; reply(str) from manager to shop;
   confirm(int) from shop to manager; reply() from manager to shop;
 }"""
-app = rekindle.App("two", protocol=rekindle.Protocol(PROTOCOL), edition=3, evict_after=0.05)
+app = rekindle.App("two", protocol=rekindle.Protocol(PROTOCOL), evict_after=0.05)
 app.external("manager")
 
 @rekindle.step(readonly=True)

@@ -13,7 +13,7 @@ def test_a_role_asks_a_peer_and_a_family(make_app, family):
       choice at a { job(int) from a to w[*]; done(int) from w[*] to a; continue Next; }
       or { sum(list) from a to b; total(int) from b to a; }
     }"""
-    app = make_app(body, ["a", "w[2] on demand", "b on demand"], edition=3)
+    app = make_app(body, ["a", "w[2] on demand", "b on demand"])
 
     @app.role()
     async def a(ctx):
@@ -36,7 +36,7 @@ def test_a_role_asks_a_peer_and_a_family(make_app, family):
 
 def test_a_loop_over_messages_ends_at_a_label_and_resumes_from_a_checkpoint(make_app):
     body = "rec Next { choice at b { add(int) from b to a; continue Next; } or { stop() from b to a; } }"
-    app = make_app(body, edition=3)
+    app = make_app(body)
     app.external("b")
 
     @app.role(checkpoint_every=1)
@@ -51,7 +51,7 @@ def test_a_loop_over_messages_ends_at_a_label_and_resumes_from_a_checkpoint(make
 
 
 def test_a_dict_of_signals_names_roles_signals_and_callbacks(make_app):
-    app = make_app("go() from b to a;", edition=3)
+    app = make_app("go() from b to a;")
     app.external("b")
 
     @app.role()

@@ -14,7 +14,7 @@ PROTOCOL = """global protocol Order(role shop, role scorer on demand, role clerk
   choice at shop { review() from shop to clerk; approve() from clerk to shop; accepted() from shop to scorer; }
   or { refused() from shop to scorer; }
 }"""
-HEAD = 'import rekindle\napp = rekindle.App("shared-order", protocol="order.scr", edition=3)\n'
+HEAD = 'import rekindle\napp = rekindle.App("shared-order", protocol="order.scr")\n'
 SHOP = """
 @app.role("shop")
 async def shop(ctx, amount: int) -> str:

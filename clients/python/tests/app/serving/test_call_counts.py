@@ -47,7 +47,7 @@ def cheapest(calls, marks):
 
 @pytest.mark.parametrize(("step", "limit"), [(in_thread, 175), (on_loop, 175)], ids=["def", "async"])
 def test_a_step_stays_within_its_calls(cluster, calls, step, limit):
-    app, marks = rekindle.App(f"calls-{step.__name__}", edition=3), []
+    app, marks = rekindle.App(f"calls-{step.__name__}"), []
 
     @app.workflow
     async def fulfil(ctx, order):
@@ -62,7 +62,7 @@ def test_a_step_stays_within_its_calls(cluster, calls, step, limit):
 
 
 def test_a_session_stays_within_its_calls(cluster, calls):
-    app, marks, limit = rekindle.App("calls-session", edition=3), [], 105
+    app, marks, limit = rekindle.App("calls-session"), [], 105
 
     @app.workflow
     async def accept(ctx, order):

@@ -8,7 +8,7 @@ APP = """
 import os
 import rekindle
 
-app = rekindle.App("fatal", edition=3, evict_after=0.01, protocol=rekindle.Protocol('''
+app = rekindle.App("fatal", evict_after=0.01, protocol=rekindle.Protocol('''
 global protocol Scan(role desk, role ocr) {
   page() from desk to ocr;
   seen() from ocr to desk;
@@ -52,7 +52,7 @@ AT_START = """
 import os
 import rekindle
 
-app = rekindle.App("fatal-start", edition=3, evict_after=0.01, protocol=rekindle.Protocol('''
+app = rekindle.App("fatal-start", evict_after=0.01, protocol=rekindle.Protocol('''
 global protocol Scan(role desk, role ocr) {
   choice at ocr { text() from ocr to desk; } or on failure 1 { failed() from ocr to desk; }
 }'''))

@@ -1,6 +1,7 @@
 """The shortcut for plain calls must give the signatures that journals already have."""
 
 import pytest
+from helpers.journals import write_edition
 
 import rekindle
 from rekindle.worker.steps import signatures
@@ -21,7 +22,8 @@ def with_rest(one, *others):
 
 @pytest.mark.parametrize("edition", [2, 3])
 def test_the_shortcut_agrees_with_the_whole_walk(cluster, monkeypatch, edition):
-    app, walk, compared = rekindle.App(f"plain-signatures-{edition}", edition=edition), signatures.of_step, []
+    write_edition(monkeypatch, edition)
+    app, walk, compared = rekindle.App(f"plain-signatures-{edition}"), signatures.of_step, []
     values = [None, True, 2, 1.5, "é", {"b": [1], "a": {}}, [0] * 5000, 1 << 80, (1, 2), {1: 2}, {3}, b"x"]
 
     def sign(call, opaque_calls):

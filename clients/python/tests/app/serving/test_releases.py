@@ -39,7 +39,7 @@ class Shop:
 
     @contextlib.contextmanager
     def release(self, body, max_steps=None, **options):
-        app = rekindle.App(self.name, **({"edition": 2} | options))
+        app = rekindle.App(self.name, **options)
 
         @app.workflow
         async def order(ctx):
@@ -207,9 +207,9 @@ def test_a_changed_step_in_doubt_stops_before_its_compensation_could_get_the_new
         charge = ctx.step("charge", pay, amount, idempotent=True, retry=retry, compensate=lambda receipt, amount: None)
         return asyncio.gather(charge, ctx.signal("end"))
 
-    with shop.release(lambda ctx: bill(ctx, 10), edition=3, on_change="report"):
+    with shop.release(lambda ctx: bill(ctx, 10), on_change="report"):
         until(lambda: shop.charges() and shop.session.status().status == "waiting")
-    release = shop.release(lambda ctx: bill(ctx, 20), edition=3, on_change="report")
+    release = shop.release(lambda ctx: bill(ctx, 20), on_change="report")
     with release, pytest.raises(rekindle.SessionPaused, match="`amount` changed"):
         shop.finish()
 

@@ -8,6 +8,7 @@ import time
 from collections import Counter
 
 import pytest
+from helpers.journals import write_edition
 
 import rekindle
 from rekindle.serving.claims import Claims
@@ -45,9 +46,9 @@ def step_frames(frames):
     return {kind: frames[kind] for kind in ("step", "run", "complete", "result", "forecast") if frames[kind]}
 
 
-def run_twice(cluster, body, between=lambda: None, edition=2, **settings):
+def run_twice(cluster, body, between=lambda: None, **settings):
     """Returns what `body` has returned in the first run and in a replay, and the session's last status."""
-    app, returned = rekindle.App(next(names), edition=edition, evict_after=TIMEOUT, **settings), []
+    app, returned = rekindle.App(next(names), evict_after=TIMEOUT, **settings), []
 
     @app.workflow
     async def flow(ctx):
@@ -81,7 +82,8 @@ async def read(value):
     ],
 )
 @pytest.mark.parametrize("edition", [2, 3])
-def test_frames_per_step(cluster, frames, commit, options, kinds, edition):
+def test_frames_per_step(cluster, frames, monkeypatch, commit, options, kinds, edition):
+    write_edition(monkeypatch, edition)
     step, live = rekindle.step(name="double", **options)(lambda number: 2 * number), {}
 
     async def body(ctx):
@@ -91,7 +93,7 @@ def test_frames_per_step(cluster, frames, commit, options, kinds, edition):
         live.update(step_frames(frames))
         frames.clear()
 
-    (first, replay), status = run_twice(cluster, body, begin_replay, edition, commit=commit)
+    (first, replay), status = run_twice(cluster, body, begin_replay, commit=commit)
     assert live == dict.fromkeys(kinds.split(), STEPS)
     assert step_frames(frames) == {"step": STEPS, "result": 5, "forecast": 4}
     assert (replay, status.status) == (first, "completed")
@@ -119,7 +121,9 @@ def test_a_changed_argument_within_a_forecast_pauses(cluster):
 
 
 @pytest.mark.parametrize("edition", [2, 3])
-def test_a_replay_mixes_forecasts_with_all_that_they_leave_out(cluster, edition):
+def test_a_replay_mixes_forecasts_with_all_that_they_leave_out(cluster, monkeypatch, edition):
+    write_edition(monkeypatch, edition)
+
     @rekindle.step(idempotent=True, retry=rekindle.Retry(attempts=2, initial=0))
     def flaky():
         if rekindle.step_attempt() == 1:
@@ -157,12 +161,12 @@ def test_a_replay_mixes_forecasts_with_all_that_they_leave_out(cluster, edition)
             seen.append((await other(), ctx.now()))
         return seen, items
 
-    (first, replay), status = run_twice(cluster, body, edition=edition)
+    (first, replay), status = run_twice(cluster, body)
     assert (replay, status.status, list(status.orphaned_steps)) == (first, "completed", [])
 
 
 def test_foreseen_steps_are_compensated_newest_first(cluster):
-    app, undone = rekindle.App(next(names), edition=2, evict_after=0.01), []
+    app, undone = rekindle.App(next(names), evict_after=0.01), []
 
     @app.workflow
     async def flow(ctx):
@@ -179,7 +183,7 @@ def test_foreseen_steps_are_compensated_newest_first(cluster):
 
 
 def test_the_request_of_a_read_is_stored_while_it_runs(cluster):
-    app, may_end = rekindle.App(next(names), edition=2), threading.Event()
+    app, may_end = rekindle.App(next(names)), threading.Event()
     look_up = rekindle.step(name="look up", readonly=True)(lambda: may_end.wait(TIMEOUT))
 
     @app.workflow
@@ -194,7 +198,7 @@ def test_the_request_of_a_read_is_stored_while_it_runs(cluster):
 
 
 def test_a_replay_gets_a_stop_after_the_early_result_that_has_crossed_it(cluster, monkeypatch):
-    app, cleanups, delayed = rekindle.App(next(names), edition=3, evict_after=0.01), [], []
+    app, cleanups, delayed = rekindle.App(next(names), evict_after=0.01), [], []
     has_begun, has_stop, receive = threading.Event(), threading.Event(), Claims.receive
 
     def delaying_receive(self, id, header, body):
@@ -242,5 +246,5 @@ def test_a_step_that_may_have_kept_a_stop_unread_waits_for_its_result(cluster, f
     async def block_the_loop():
         time.sleep(0.01)
 
-    run_twice(cluster, lambda _ctx: block_the_loop(), lambda: live.update(frames), edition=3)
+    run_twice(cluster, lambda _ctx: block_the_loop(), lambda: live.update(frames))
     assert live.get("result") == 1

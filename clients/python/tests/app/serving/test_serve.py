@@ -224,7 +224,7 @@ BYSTANDER = """
 import os
 import rekindle
 
-app = rekindle.App("served-bystander", edition=3, protocol=rekindle.Protocol('''
+app = rekindle.App("served-bystander", protocol=rekindle.Protocol('''
 global protocol Scan(reliable role desk, role ocr, role spell) {
   scan() from desk to ocr;
   choice at ocr { text() from ocr to desk; } or { crash from ocr to desk; }

@@ -36,7 +36,7 @@ class Race:
     """A loop of calls. In its first run, a timer fires just before or just after the role gets one of the answers."""
 
     def __init__(self, monkeypatch, call, moment, has_checkpoint=False):
-        self.app = rekindle.App(f"race-{uuid.uuid4().hex}", edition=2, commit="sync", evict_after=TIMEOUT)
+        self.app = rekindle.App(f"race-{uuid.uuid4().hex}", commit="sync", evict_after=TIMEOUT)
         method = {"before": "receive", "after": "_deliver"}[moment]
         self.counts, self.replay_delay, armed, handle = [], 0.1, [], getattr(Instance, method)
 

@@ -15,12 +15,9 @@ def decline():
     raise rekindle.TerminalError("declined")
 
 
-@pytest.mark.parametrize(
-    ("edition", "catches", "levels"),
-    [(2, True, ["ERROR"]), (2, False, ["ERROR"]), (3, True, ["WARNING"]), (3, False, ["WARNING", "ERROR"])],
-)
-def test_from_edition_3_only_an_uncaught_failure_is_an_error(caplog, edition, catches, levels):
-    app = rekindle.App("shop", edition=edition)
+@pytest.mark.parametrize(("catches", "levels"), [(True, ["WARNING"]), (False, ["WARNING", "ERROR"])])
+def test_only_an_uncaught_failure_is_an_error(caplog, catches, levels):
+    app = rekindle.App("shop")
 
     @app.workflow
     async def order(ctx):

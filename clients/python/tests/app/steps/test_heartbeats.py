@@ -12,7 +12,7 @@ from tools.cluster import TIMEOUT, Cluster
 
 APP = Path(__file__).parents[1] / "apps" / "posts" / "posts.py"
 
-app = rekindle.App("kit", edition=3)
+app = rekindle.App("kit")
 
 
 def count() -> int:

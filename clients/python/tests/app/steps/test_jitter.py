@@ -18,7 +18,7 @@ async def busy_once():
 
 
 def wait_of(retry, **options):
-    @rekindle.App("jitter", edition=3).workflow
+    @rekindle.App("jitter").workflow
     async def poll(ctx):
         await ctx.step("poll", busy_once, idempotent=True, retry=retry)
 

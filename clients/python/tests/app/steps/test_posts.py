@@ -15,7 +15,7 @@ from tools.cluster import TIMEOUT, Cluster, Dev, until
 APP = Path(__file__).parents[1] / "apps" / "posts" / "posts.py"
 RECIPES = Path(__file__).parents[5] / "docs" / "guides" / "writing" / "recipes.md"
 
-app = rekindle.App("kit", edition=3)
+app = rekindle.App("kit")
 
 
 @app.workflow

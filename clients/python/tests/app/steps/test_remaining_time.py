@@ -19,7 +19,7 @@ def look(ctx, **options):
 
 
 def test_without_a_timeout_only_that_of_the_step_counts():
-    @rekindle.App("unlimited", edition=3).workflow
+    @rekindle.App("unlimited").workflow
     async def main(ctx):
         return [await look(ctx), await look(ctx, timeout="3h"), rekindle.remaining_time()]
 
@@ -29,7 +29,7 @@ def test_without_a_timeout_only_that_of_the_step_counts():
 def test_the_nearest_timeout_counts_and_none_limits_a_cleanup():
     seen = []
 
-    @rekindle.App("limited", edition=3, timeout="10h").workflow
+    @rekindle.App("limited", timeout="10h").workflow
     async def main(ctx):
         await ctx.step("book", lambda: seen.append(hours()), timeout="2h", compensate=lambda _: seen.append(hours()))
         await ctx.sleep("4h")
@@ -42,7 +42,7 @@ def test_the_nearest_timeout_counts_and_none_limits_a_cleanup():
 
 
 def test_a_child_inherits_the_timeouts_that_would_stop_it(cluster):
-    app = rekindle.App("inherited-timeouts", edition=3)
+    app = rekindle.App("inherited-timeouts")
 
     @app.workflow
     async def leaf(ctx):

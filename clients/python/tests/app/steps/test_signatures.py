@@ -31,8 +31,8 @@ class Gateway:
 GATEWAYS = [Gateway("a"), Gateway("b")]
 
 
-def sign(function, *arguments, varies=(), edition=2, **keywords):
-    run = SimpleNamespace(rules=editions.rules(edition), context=object(), loaded=None, pauses_on_change=False, memos=Memos(None, None))
+def sign(function, *arguments, varies=(), **keywords):
+    run = SimpleNamespace(rules=editions.EARLIER, context=object(), loaded=None, pauses_on_change=False, memos=Memos(None, None))
     run.role, run.tasks = SimpleNamespace(function=sign), SimpleNamespace(is_concurrent=False)
     call = SimpleNamespace(run=run, function=function, arguments=arguments, keywords=keywords)
     call.varies, call.is_declared, call.is_untracked = varies, False, False
@@ -138,10 +138,3 @@ def test_a_task_whose_thread_has_just_ended_still_races(kind, has_raced):
 def test_varies_must_be_a_list_of_names(varies):
     with pytest.raises(rekindle.UsageError, match="`varies`"):
         rekindle.step(varies=varies)(lambda body: None)
-
-
-def test_an_edition_sets_defaults_and_explicit_options_win():
-    app = rekindle.App("shop", edition=2, commit="sync")
-    assert (app.on_change, app.settings["on_orphan"], app.settings["commit"]) == ("pause", "pause", "sync")
-    with pytest.raises(rekindle.AppError, match="`edition` must be 1, 2 or 3"):
-        rekindle.App("shop", edition=4)

@@ -4,6 +4,7 @@ import threading
 import uuid
 
 import pytest
+from helpers.journals import write_edition
 
 import rekindle
 from tools.cluster import TIMEOUT, until
@@ -14,7 +15,7 @@ class Provider:
 
     def __init__(self, cluster, **options):
         self.cluster = cluster
-        self.app = rekindle.App(f"stop-{uuid.uuid4().hex}", **{"edition": 3, "cancel_grace": TIMEOUT} | options)
+        self.app = rekindle.App(f"stop-{uuid.uuid4().hex}", **{"cancel_grace": TIMEOUT} | options)
         self.effects, self.started, self.gates = [], [], {}
         provider = self
 
@@ -100,8 +101,12 @@ _charge = rekindle.step(name="charge")(_act)
 
 
 @pytest.fixture
-def make_provider(cluster):
-    return lambda **options: Provider(cluster, **options)
+def make_provider(cluster, monkeypatch):
+    def make(edition=3, **options):
+        write_edition(monkeypatch, edition)
+        return Provider(cluster, **options)
+
+    return make
 
 
 @pytest.fixture

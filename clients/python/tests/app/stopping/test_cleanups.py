@@ -5,6 +5,7 @@ import contextlib
 import threading
 
 import pytest
+from helpers.journals import write_edition
 
 import rekindle
 from tools.cluster import TIMEOUT, until
@@ -304,7 +305,7 @@ def test_a_fork_borrows_the_step_that_the_stop_let_finish(provider):
 
 
 @pytest.mark.parametrize("rounds", [0, 1])
-def test_a_running_role_enters_edition_3_at_its_next_checkpoint(make_provider, rounds):
+def test_a_running_role_takes_the_current_rules_at_its_next_checkpoint(make_provider, monkeypatch, rounds):
     provider = make_provider(edition=2)
 
     @provider.app.workflow
@@ -323,7 +324,7 @@ def test_a_running_role_enters_edition_3_at_its_next_checkpoint(make_provider, r
     with provider.serve() as client:
         handle = client.start(flow)
         until(lambda: handle.status().status == "waiting")
-        provider.app.edition = 3
+        write_edition(monkeypatch, 3)
         if rounds:
             handle.send("next", "skip")
         handle.send("next")

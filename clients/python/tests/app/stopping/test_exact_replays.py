@@ -10,6 +10,7 @@ import uuid
 from asyncio import wait_for
 
 import pytest
+from helpers.journals import write_edition
 
 import rekindle
 from rekindle import testing
@@ -412,7 +413,9 @@ def test_a_withdrawn_wait_listens_again(provider, options):
     assert paid.is_set()
 
 
-def test_a_journal_of_level_9_never_replays_a_withdrawal_as_a_timeout(tmp_path):
+def test_a_journal_of_level_9_never_replays_a_withdrawal_as_a_timeout(monkeypatch, tmp_path):
+    write_edition(monkeypatch, 1)
+
     def settle(handle, paid):
         def is_settled(info):
             return paid.is_set() or (info.recoveries and (info.questions or info.status == "paused"))
@@ -422,7 +425,7 @@ def test_a_journal_of_level_9_never_replays_a_withdrawal_as_a_timeout(tmp_path):
     with Cluster(tmp_path, nodes=1, node_flags=["--highest-level=9"]) as cluster:
         cluster.wait_for_agent()
         for options in ({}, {"timeout": NEVER}):
-            app, paid = rekindle.App(f"old-{uuid.uuid4().hex}", edition=1), threading.Event()
+            app, paid = rekindle.App(f"old-{uuid.uuid4().hex}"), threading.Event()
             refund = define_refund(app, paid.set, options)
             with app.serve(endpoints=cluster.endpoints) as client:
                 info = settle(client.start(refund), paid)

@@ -276,9 +276,9 @@ def test_the_decorator_refuses_the_option_where_it_cannot_apply(options, reason)
         rekindle.step(**{"hedge": True} | options)
 
 
-@pytest.mark.parametrize(("edition", "options", "reason"), [*((3, *it) for it in OBSTACLES), (2, {"idempotent": True}, "edition 3")])
-def test_a_call_refuses_the_option_where_it_cannot_apply(edition, options, reason):
-    app = rekindle.App("renders", edition=edition)
+@pytest.mark.parametrize(("options", "reason"), OBSTACLES)
+def test_a_call_refuses_the_option_where_it_cannot_apply(options, reason):
+    app = rekindle.App("renders")
     app.limit("renders", concurrent=1)
 
     @app.workflow

@@ -98,7 +98,7 @@ def test_a_cancelled_gather_compensates_only_through_the_wrapper_of_a_tracer(pro
 
 
 SCRIPT = """import sys, rekindle
-app = rekindle.App({name!r}, edition=3)
+app = rekindle.App({name!r})
 @app.workflow
 async def flow(ctx):
     return await ctx.step("add", sum, [1, 2])

@@ -1,4 +1,4 @@
-"""The test kit in edition 3: cancellations at every point, replays at every wait, and abandoned steps."""
+"""The test kit: cancellations at every point, replays at every wait, and abandoned steps."""
 
 import asyncio
 import itertools
@@ -28,7 +28,7 @@ async def look(what):
 
 
 def workflow(function, **options):
-    return rekindle.App("kit", **{"edition": 3} | options).workflow(function)
+    return rekindle.App("kit", **options).workflow(function)
 
 
 def ledgers(target, **options):
@@ -81,7 +81,7 @@ def test_the_check_finds_a_lock_that_is_taken_before_its_try():
 
 
 def test_a_child_is_cancelled_at_its_points_and_cleans_up_first():
-    app = rekindle.App("kit", edition=3)
+    app = rekindle.App("kit")
     app.workflow(locked)
 
     @app.workflow
@@ -124,10 +124,7 @@ def test_a_nondeterministic_workflow_fails_its_first_test(waits):
 
     with pytest.raises(testing.Nondeterminism):
         testing.run(workflow(drifting))
-    with pytest.raises(testing.Nondeterminism):
-        testing.run(workflow(drifting, edition=2), replay=True)
     testing.run(workflow(drifting), replay=False)
-    testing.run(workflow(drifting, edition=2))
 
 
 @pytest.mark.parametrize("saves", [True, False])
@@ -194,5 +191,5 @@ def test_a_running_step_learns_of_the_stop():
         await ctx.step("patient", patient)
 
     outcomes = []
-    testing.run(workflow(main, edition=3, cancel_grace="1h"), cancel="everywhere", check=outcomes.append)
+    testing.run(workflow(main, cancel_grace="1h"), cancel="everywhere", check=outcomes.append)
     assert ([it.status for it in outcomes], LEDGER) == (["completed", "cancelled"], ["ended"] * 2)

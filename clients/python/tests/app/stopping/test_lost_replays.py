@@ -199,7 +199,7 @@ def test_a_read_before_the_wait_is_listed_and_a_further_round_of_polling_pauses(
 
 
 def test_the_kit_finds_a_replay_that_skips_its_wait():
-    app, runs = rekindle.App("lost", edition=3), []
+    app, runs = rekindle.App("lost"), []
 
     @app.workflow
     async def flow(ctx):

@@ -182,7 +182,7 @@ def test_a_bad_input_file_is_named_with_the_cause(tmp_path, text, cause):
 
 def test_a_crash_test_shows_the_warning_about_a_misspelt_field(tmp_path):
     (tmp_path / "greet.py").write_text(
-        "import dataclasses, rekindle\napp = rekindle.App('greet', edition=3)\n"
+        "import dataclasses, rekindle\napp = rekindle.App('greet')\n"
         "@dataclasses.dataclass\nclass Order:\n    count: int\n    colour: str = 'red'\n"
         "@app.workflow\nasync def greet(ctx, order: Order):\n    return order.count\n"
     )

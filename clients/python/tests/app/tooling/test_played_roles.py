@@ -26,7 +26,7 @@ PLAY = {"rater": {"rating": 3}, "treasury": {"wired": "receipt"}}
 
 
 def service(protocol=LOAN):
-    return rekindle.App("loan", rekindle.Protocol(protocol), edition=3, max_restarts=0)
+    return rekindle.App("loan", rekindle.Protocol(protocol), max_restarts=0)
 
 
 def short(body, roles="role a, role b"):
@@ -328,7 +328,7 @@ def test_played_members_may_be_outvoted():
 
 
 def test_one_protocol_of_an_app_is_tested_without_the_code_of_its_others():
-    app = rekindle.App("several", edition=3)
+    app = rekindle.App("several")
     protocol = rekindle.Protocol("global protocol P(role a, role b) { ask() from a to b; answer(bytes) from b to a; }")
 
     async def a(ctx) -> int:

@@ -7,6 +7,7 @@ import threading
 
 import pydantic
 import pytest
+from helpers.journals import write_edition
 
 import rekindle
 from rekindle import codecs, testing
@@ -105,7 +106,8 @@ def test_a_record_of_release_0_7_restores_the_data_beside_a_lock(monkeypatch):
 
 
 def test_the_session_shows_a_skipped_change_that_its_first_run_did_not(cluster, monkeypatch):
-    app = rekindle.App("skipped-change", edition=2, evict_after=0.01)
+    write_edition(monkeypatch, 2)
+    app = rekindle.App("skipped-change", evict_after=0.01)
 
     @app.workflow
     async def main(ctx):
@@ -157,11 +159,16 @@ def run(monkeypatch):
     """Returns a workflow's result and its warnings. `fail_once` has the role replayed."""
     warnings = []
     monkeypatch.setattr(Link, "warn", lambda _, text: warnings.append(text))
-    return lambda edition, workflow: (play(edition, workflow), warnings)
+
+    def run(edition, workflow):
+        write_edition(monkeypatch, edition)
+        return play(workflow), warnings
+
+    return run
 
 
-def play(edition, workflow):
-    app, failures = rekindle.App("books", edition=edition), []
+def play(workflow):
+    app, failures = rekindle.App("books"), []
 
     def fail_once():
         if not failures:

@@ -4,6 +4,7 @@ import os
 from dataclasses import dataclass
 
 import pytest
+from helpers.journals import write_edition
 
 import rekindle
 from rekindle import testing
@@ -42,8 +43,9 @@ def reveal(value, _amount=0):
 
 
 @pytest.mark.parametrize("edition", [2, 3])
-def test_steps_and_children_replay(secret, edition):
-    app = rekindle.App("secrets", edition=edition)
+def test_steps_and_children_replay(monkeypatch, secret, edition):
+    write_edition(monkeypatch, edition)
+    app = rekindle.App("secrets")
 
     @app.workflow
     async def child(ctx, pin: secret):
@@ -59,7 +61,7 @@ def test_steps_and_children_replay(secret, edition):
 
 
 def test_it_is_refused_as_the_subject_of_a_question(secret):
-    @rekindle.App("secrets", edition=3).workflow
+    @rekindle.App("secrets").workflow
     async def main(ctx):
         with pytest.raises(rekindle.UsageError, match="each replay would ask a new question"):
             await ctx.signal("approve", about={"pin": secret("1234")})
@@ -69,7 +71,7 @@ def test_it_is_refused_as_the_subject_of_a_question(secret):
 
 
 def test_it_is_refused_in_the_question_of_a_link(secret, make_app):
-    app = make_app("ask(Any) from a to b; yes() from b to a;", edition=3)
+    app = make_app("ask(Any) from a to b; yes() from b to a;")
     app.external("b")
 
     @app.role()
@@ -84,7 +86,7 @@ def test_it_is_refused_in_the_question_of_a_link(secret, make_app):
 def test_a_compensation_runs(secret):
     undone = []
 
-    @rekindle.App("secrets", edition=2).workflow
+    @rekindle.App("secrets").workflow
     async def main(ctx, pin: secret):
         await ctx.step("use", reveal, pin, idempotent=True, compensate=lambda _: undone.append(pin.text))
         raise rekindle.TerminalError("declined")
@@ -97,7 +99,7 @@ def test_a_compensation_runs(secret):
 def test_the_other_arguments_are_still_compared(secret):
     amounts = iter(range(99))
 
-    @rekindle.App("secrets", edition=3).workflow
+    @rekindle.App("secrets").workflow
     async def main(ctx):
         await ctx.step("reveal", reveal, secret("1234"), next(amounts), idempotent=True)
 
@@ -107,7 +109,7 @@ def test_the_other_arguments_are_still_compared(secret):
 
 def test_a_message_replays_and_the_rest_of_it_is_compared(secret, make_app):
     def pay(amount):
-        app = make_app("go() from a to b; done() from b to a;", edition=3)
+        app = make_app("go() from a to b; done() from b to a;")
 
         @app.role("a")
         async def a(ctx):

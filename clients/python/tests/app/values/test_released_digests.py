@@ -17,7 +17,7 @@ RELEASED = json.loads(Path(__file__).with_name("released_digests.json").read_tex
 
 
 def call(name: str, edition: int) -> Call:
-    run = SimpleNamespace(rules=editions.rules(edition), context=object(), loaded=None, pauses_on_change=False, memos=Memos(None, None))
+    run = SimpleNamespace(rules=editions.CURRENT if edition == 3 else editions.EARLIER, context=object(), loaded=None, pauses_on_change=False, memos=Memos(None, None))
     run.role, run.tasks = SimpleNamespace(function=samples.pay), SimpleNamespace(is_concurrent=False)
     run.tokens, run.start = (), {}
     call = SimpleNamespace(run=run, function=samples.ship, arguments=(samples.VALUES[name](),), keywords={})

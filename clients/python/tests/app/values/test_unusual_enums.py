@@ -42,7 +42,7 @@ def test_such_a_value_is_read_from_a_record_with_a_name():
 
 
 def test_a_default_may_have_a_value_without_json():
-    app = rekindle.App("split", edition=3)
+    app = rekindle.App("split")
 
     @app.workflow
     async def split(ctx, job: Job):

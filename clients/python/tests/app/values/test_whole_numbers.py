@@ -40,7 +40,7 @@ def test_other_values_are_no_int(text):
 
 def test_a_replay_refuses_the_message_that_release_0_6_has_refused(cluster, monkeypatch):
     protocol = rekindle.Protocol("global protocol P(role shop, role user) { order(N) from user to shop; }")
-    app, seen = rekindle.App("whole-message", protocol=protocol, edition=3, evict_after=0.01), []
+    app, seen = rekindle.App("whole-message", protocol=protocol, evict_after=0.01), []
     app.external("user")
 
     @app.role("shop")

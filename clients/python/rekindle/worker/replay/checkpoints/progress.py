@@ -86,7 +86,7 @@ class Progress:
         self.source = ""
         """The file of the role's function."""
         self.code = ""
-        """Identifies the app's code, from edition 3 on."""
+        """Identifies the app's code."""
         self.saved_by = ""
         """The `code` of the restored checkpoint."""
         self.crashed: set[str] = set()

@@ -18,7 +18,7 @@ PROTOCOL = """global protocol Ask(role shop, role manager) {
     } or { bye() from shop to manager; }
   }
 }"""
-app = rekindle.App("links", protocol=rekindle.Protocol(PROTOCOL), edition=3)
+app = rekindle.App("links", protocol=rekindle.Protocol(PROTOCOL))
 app.external("manager")
 
 

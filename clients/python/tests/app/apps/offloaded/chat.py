@@ -4,7 +4,7 @@ import logging
 
 import rekindle
 
-app = rekindle.App("chat", edition=3, evict_after=0.01)
+app = rekindle.App("chat", evict_after=0.01)
 
 
 @rekindle.step(idempotent=True)

@@ -5,7 +5,7 @@ import time
 
 import rekindle
 
-app = rekindle.App("posts", edition=3, evict_after=0.1)
+app = rekindle.App("posts", evict_after=0.1)
 
 
 @app.workflow

@@ -4,7 +4,7 @@ import asyncio
 
 import rekindle
 
-app = rekindle.App("family", edition=3)
+app = rekindle.App("family")
 
 
 @app.workflow

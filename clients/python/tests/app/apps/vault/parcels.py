@@ -2,7 +2,7 @@
 
 import rekindle
 
-app = rekindle.App("parcels", edition=3)
+app = rekindle.App("parcels")
 LARGE_BYTES = 5 << 20
 
 

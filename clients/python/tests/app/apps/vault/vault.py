@@ -6,7 +6,7 @@ from pathlib import Path
 
 import rekindle
 
-app = rekindle.App("vault", protocol=Path(__file__).with_suffix(".scr"), edition=3, keep_checkpoints=1)
+app = rekindle.App("vault", protocol=Path(__file__).with_suffix(".scr"), keep_checkpoints=1)
 app.external("owner")
 app.limit("rare", rate="1/h", burst=10)
 

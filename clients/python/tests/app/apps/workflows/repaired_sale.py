@@ -2,7 +2,7 @@
 
 import rekindle
 
-app = rekindle.App("repaired-sale", edition=3, protocol=rekindle.Protocol("""
+app = rekindle.App("repaired-sale", protocol=rekindle.Protocol("""
     global protocol Sale(role shop, role pricing, role stock) {
       reserved() from stock to shop;
       price(Cents) from pricing to shop;

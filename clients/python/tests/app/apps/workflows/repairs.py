@@ -7,7 +7,7 @@ from pathlib import Path
 
 import rekindle
 
-app = rekindle.App("repairs", edition=3, max_restarts=1)
+app = rekindle.App("repairs", max_restarts=1)
 
 
 @dataclass

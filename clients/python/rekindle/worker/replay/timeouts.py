@@ -1,4 +1,4 @@
-"""Makes `asyncio.timeout` and `asyncio.wait_for` around steps expire at the same place in every replay, in edition 3.
+"""Makes `asyncio.timeout` and `asyncio.wait_for` around steps expire at the same place in every replay.
 
 A replay is faster than the recorded run, so a polling loop would get further before its timeout. When a timeout expires, a
 memo therefore stores how many answers and calls it has covered, and a marker follows in the journal.
@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Callable
 from contextvars import Context, ContextVar
 
-from ..replay.run import RoleRun
-from ..replay.scope import current_run
 from ..transport import introspection
+from .run import RoleRun
+from .scope import current_run
 
 _POLL_INTERVAL = 0.001
 # A task that polls with `asyncio.sleep(0)` never blocks.

@@ -21,10 +21,10 @@ from typing import Any
 from ..replay import places
 from ..replay.run import RoleRun
 from ..replay.scope import current_run
-from ..steps.call import Call
-from ..steps.step import Step, StepTable
+from ..replay.timeouts import Timeout
 from ..transport import introspection
-from .timeouts import Timeout
+from .call import Call
+from .step import Step, StepTable
 
 # A task that polls with `asyncio.sleep(0)` never stops reacting.
 _MAX_DEFERRALS = 100

@@ -5,8 +5,8 @@ The journal then has the answer before the timer's marker, although the role saw
 
 from __future__ import annotations
 
-from ..replay.checkpoints.progress import Progress
-from ..replay.memos import Memos
+from .checkpoints.progress import Progress
+from .memos import Memos
 
 _PREFIX = "crossing/"
 

@@ -206,7 +206,7 @@ def test_one_patch_guards_two_places(outcome: Outcome) -> None:
     assert outcome(TWO_PLACES, PATCHED) == ["early"]
 
 
-def test_an_earlier_edition_warns_of_a_patch_in_two_places(roll_out: Any) -> None:
+def test_an_earlier_journal_warns_of_a_patch_in_two_places(roll_out: Any) -> None:
     handle, _ = roll_out(HEAD + TWO_PLACES, PATCHED, edition=2)
     assert handle.result(TIMEOUT) == ["early", "late"]
     until(lambda: any("patch `later` is true here, but was false at edited.py" in line.text for line in handle.logs()))
@@ -247,7 +247,7 @@ def test_edited_code_returns_to_what_is_open(outcome: Outcome, changes: dict[str
     ids=["a renamed signal", "a new subject"],
 )
 def test_a_refusal_at_a_wait_names_its_line(roll_out: Any, changes: dict[str, str], line: str) -> None:
-    handle, module = roll_out(HEAD + WAITS, changes, edition=3)
+    handle, module = roll_out(HEAD + WAITS, changes)
     [number] = [at for at, text in enumerate(Path(module.__file__).read_text().splitlines(), 1) if line in text]
     assert f"edited.py:{number}" in handle.status().reason
 
@@ -264,7 +264,7 @@ def test_a_cancelled_timer_may_be_removed(outcome: Outcome) -> None:
 
 
 def test_a_changed_duration_is_reported(roll_out: Any) -> None:
-    handle, _ = roll_out(HEAD + WAITS, {"1h": "2h"}, edition=3)
+    handle, _ = roll_out(HEAD + WAITS, {"1h": "2h"})
     assert (handle.result(TIMEOUT), list(handle.status().orphaned_steps)) == ("refund", [])
     until(lambda: any("a duration of 3600s, and now has a duration of 7200s" in line.text for line in handle.logs()))
 
@@ -286,17 +286,17 @@ def test_a_client_logs_in_again_and_keeps_the_data_beside_it(outcome: Outcome) -
 
 
 def test_a_private_field_is_restored_and_its_edit_is_only_reported(roll_out: Any) -> None:
-    handle, _ = roll_out(HEAD + PRIVATE, {"gift": "present"}, edition=3)
+    handle, _ = roll_out(HEAD + PRIVATE, {"gift": "present"})
     assert (handle.result(TIMEOUT, or_paused=True), [it.name for it in handle.status().orphaned_steps]) == (600, ["show"])
 
 
 def test_a_compensation_gets_plain_objects_as_they_were(roll_out: Any) -> None:
-    handle, module = roll_out(HEAD + SEATS, {}, edition=3)
+    handle, module = roll_out(HEAD + SEATS, {})
     assert (handle.status().status, module.DONE) == ("failed", ["bB", "aA", "receipt"])
 
 
 def test_a_change_that_cannot_be_replayed_pauses_the_first_run(cluster: Any, client: Any, monkeypatch: Any, tmp_path: Any) -> None:
-    module = release(monkeypatch, tmp_path, f"import rekindle\napp = rekindle.App('unrepeatable', edition=3){HEAD}{UNREPEATABLE}")
+    module = release(monkeypatch, tmp_path, f"import rekindle\napp = rekindle.App('unrepeatable'){HEAD}{UNREPEATABLE}")
     with module.app.serve(endpoints=cluster.endpoints):
         handle = client.start("unrepeatable.job")
         with pytest.raises(rekindle.SessionPaused, match="step `fill` changed an object"):
@@ -319,5 +319,5 @@ async def job(ctx, path):
     await ctx.signal("go")
     return await ctx.step("read", lambda: len(list(rekindle.read_csv(path, Row))))
 """
-    handle, _ = roll_out(HEAD + code, {}, str(file), edition=3)
+    handle, _ = roll_out(HEAD + code, {}, str(file))
     assert handle.status().status == "failed" and problem in handle.status().reason
