@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import os
 from dataclasses import dataclass
 from typing import Any
@@ -19,22 +18,16 @@ from rekindle import Context
 
 # An attached worker makes a new revision only if its manifest differs.
 _KEEP = f"{24 + int(os.environ.get('REVISION', '0'))}h"
-_OPTIONS: dict[str, Any] = {"evict_after": "200ms", "max_restarts": 5, "keep": _KEEP}
-if "takeover" in inspect.signature(rekindle.App).parameters:
-    _OPTIONS["takeover"] = "1s"
-# A comparison of releases deploys an app for each edition, in which the machine's speed decides nothing.
-if _EDITION := os.environ.get("GENERATOR_EDITION"):
-    _OPTIONS |= {"evict_after": 0, "abort_timeout": "1h", "processes": 1, "environment": {"GENERATOR_EDITION": _EDITION}}
-    if _EDITION != "none":
-        _OPTIONS["edition"] = int(_EDITION)
-if _ORACLE_EDITION := os.environ.get("ORACLE_EDITION"):
-    _OPTIONS |= {"edition": int(_ORACLE_EDITION), "environment": {"ORACLE_EDITION": _ORACLE_EDITION}}
-# The workflows of an app share its workers, so `--stops` deploys a second app for the programs that it kills.
-if _TWIN := os.environ.get("GENERATOR_TWIN"):
-    _OPTIONS["environment"]["GENERATOR_TWIN"] = _TWIN
+_OPTIONS: dict[str, Any] = {"evict_after": "200ms", "max_restarts": 5, "keep": _KEEP, "takeover": "1s"}
+_VARIABLES = {name: value for name in ("GENERATOR_COMPARISON", "GENERATOR_TWIN") if (value := os.environ.get(name))}
+# In a comparison of releases, the machine's speed decides nothing.
+if _IS_COMPARED := "GENERATOR_COMPARISON" in _VARIABLES:
+    _OPTIONS |= {"evict_after": 0, "abort_timeout": "1h", "processes": 1}
 
-_NAME = "-".join(filter(None, ["generated-python", _EDITION, _TWIN]))
-app = rekindle.App(_NAME, protocol="program.scr", **_OPTIONS)
+# The workflows of an app share its workers, so `--stops` deploys a second app for the programs that it kills.
+_NAME = "-".join(filter(None, ["generated-python", _VARIABLES.get("GENERATOR_TWIN")]))
+# Release 0.8.0 needs the edition to follow the same rules.
+app = rekindle.App(_NAME, protocol="program.scr", edition=3, environment=_VARIABLES, **_OPTIONS)
 
 _FAILURES: dict[type[Exception], str] = {
     rekindle.StepTimeout: "timeout",
@@ -180,7 +173,7 @@ async def main(ctx: Context, job: dict[str, Any]) -> list[Any]:
         else:
             values.append(await scope.run(op))
     if program["ending"] == "fail":
-        if _EDITION:
+        if _IS_COMPARED:
             scope.world.note("ending", 0)
         raise rekindle.TerminalError("the planned ending")
     if program["ending"] == "cancel":
@@ -222,12 +215,9 @@ def declare(target: rekindle.App, **options: Any) -> None:
 
 
 declare(app)
-# Release 0.2.0 runs only the programs of `--basic`.
-if hasattr(app, "add_protocol"):
-    app.limit("slot", concurrent=1)
-    declare(app.add_protocol("nondeterministic", "program.scr"), deterministic=False)
-    declare(app.add_protocol("divergent", "program.scr"), on_divergence="rollback")
-    if not _EDITION:
-        plans.add_workflows(app)
-    if _ORACLE_EDITION:
-        stops.add_workflow(app)
+app.limit("slot", concurrent=1)
+declare(app.add_protocol("nondeterministic", "program.scr"), deterministic=False)
+declare(app.add_protocol("divergent", "program.scr"), on_divergence="rollback")
+if not _IS_COMPARED:
+    plans.add_workflows(app)
+    stops.add_workflow(app)

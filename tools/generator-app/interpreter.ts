@@ -12,15 +12,12 @@ import { addStops } from "./stops.js";
 import { Refused, TIMEOUT_MS, type World, act, isAmongFirst, lookUp, noise, note, undo } from "./world.js";
 
 const protocol = "program.scr";
-const settings: AppOptions = { protocol, evictAfter: 200, maxRestarts: 5, errors: [Refused] };
-const edition = process.env.GENERATOR_EDITION;
-if (edition) {
-  Object.assign(settings, { evictAfter: 0, abortTimeout: "1h", processes: 1, environment: { GENERATOR_EDITION: edition } });
-  if (edition !== "none") Object.assign(settings, { edition: Number(edition) });
-}
-const { ORACLE_EDITION, GENERATOR_TWIN = "" } = process.env;
-if (ORACLE_EDITION) Object.assign(settings, { edition: Number(ORACLE_EDITION), environment: { ORACLE_EDITION, GENERATOR_TWIN } });
-export const app = new App(["generated-typescript", edition, GENERATOR_TWIN].filter(Boolean).join("-"), settings);
+const { GENERATOR_COMPARISON = "", GENERATOR_TWIN = "" } = process.env;
+const environment = { GENERATOR_COMPARISON, GENERATOR_TWIN };
+// Release 0.8.0 needs the edition to follow the same rules.
+const settings: AppOptions = { protocol, edition: 3, evictAfter: 200, maxRestarts: 5, errors: [Refused], environment };
+if (GENERATOR_COMPARISON) Object.assign(settings, { evictAfter: 0, abortTimeout: "1h", processes: 1 });
+export const app = new App(["generated-typescript", GENERATOR_TWIN].filter(Boolean).join("-"), settings);
 
 /** The id and the token of each round that a role has finished. */
 type Served = [number, number][];
@@ -157,7 +154,7 @@ async function main(ctx: Context, job: Job): Promise<unknown[]> {
     if (op.kind === "checkpoint") await ctx.checkpoint(op.repeat ? values : [...values, null]);
     values.push(op.kind === "checkpoint" ? null : await run(scope, op));
   }
-  if (ending === "fail" && edition) note(scope.world, "ending", 0);
+  if (ending === "fail" && GENERATOR_COMPARISON) note(scope.world, "ending", 0);
   if (ending === "fail") throw new TerminalError("the planned ending");
   if (ending === "cancel") await ctx.sleep("1h");
   for (const peer of ["helper", "fragile", "user"]) await ctx.send(peer, "stop");
@@ -193,5 +190,7 @@ app.compensation("refund", refund);
 addRoles(app);
 addRoles(app.addProtocol("nondeterministic", { protocol }), { deterministic: false });
 addRoles(app.addProtocol("divergent", { protocol }), { onDivergence: "rollback" });
-if (!edition) addWorkflows(app);
-if (ORACLE_EDITION) addStops(app);
+if (!GENERATOR_COMPARISON) {
+  addWorkflows(app);
+  addStops(app);
+}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import os
 import sys
 from collections.abc import Awaitable, Callable
@@ -16,8 +15,6 @@ from world import Op, World
 import rekindle
 from rekindle import Context
 
-# Release 0.3.0 has neither these options nor read-only steps.
-_HAS_LEDGER = "on_orphan" in inspect.signature(rekindle.App).parameters
 _FAILURES: dict[type[Exception], str] = {
     rekindle.OutcomeUnknown: "unknown",
     rekindle.StepTimeout: "timeout",
@@ -145,7 +142,7 @@ class Task:
         if action.get("limited"):
             options |= {"limit": "slot", "limit_key": os.path.basename(self.world.path)}
         try:
-            if is_read and _HAS_LEDGER:
+            if is_read:
                 receipt: str = await rekindle.step(name=action["name"], readonly=True, **options)(function)(*arguments)
             else:
                 receipt = await self.ctx.step(action["name"], function, *arguments, **options)
@@ -209,7 +206,7 @@ def add_workflows(app: rekindle.App) -> None:
     app.workflow(max_restarts=1000, processes=1)(errand)
     for mode, settings in _MODES.items():
         options: dict[str, Any] = {"max_restarts": 1000, "processes": 1, "abort_timeout": "5s"}
-        options |= {"on_orphan": "report", "commit": "sync"} | settings if _HAS_LEDGER else {}
+        options |= {"on_orphan": "report", "commit": "sync"} | settings
         main: dict[str, Any] = {"deterministic": mode.startswith("replay")}
         if mode == "divergent":
             main = {"on_divergence": "rollback"}

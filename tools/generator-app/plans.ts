@@ -3,7 +3,6 @@
 import { type App, type Context, OutcomeUnknown, PayloadError, StepTimeout, TerminalError } from "rekindle";
 
 import { reverse, steps } from "./calls.js";
-import { cleanUp } from "./stops.js";
 import { Refused, type World, isAmongFirst, noise, note, values } from "./world.js";
 
 /** An action has only the fields of its kind. */
@@ -46,8 +45,6 @@ interface Task {
   world: World;
   basis: string;
 }
-
-const PROTECTS_CLEANUPS = Number(process.env.ORACLE_EDITION) >= 3;
 
 const MODES = {
   replay: {},
@@ -109,7 +106,7 @@ async function runWithCleanup(task: Task, { id, branches: [body, cleanup] }: Act
   } finally {
     note(task.world, "finally", id);
     const work = (): Promise<unknown[]> => runAll({ ...task }, cleanup);
-    results.push(await (PROTECTS_CLEANUPS ? cleanUp(task.ctx, work) : work()));
+    results.push(await task.ctx.cleanup(work));
   }
   return results;
 }

@@ -16,7 +16,7 @@ from rekindle import Context
 
 Op = dict[str, Any]
 
-app = rekindle.App("generated-races", edition=3, evict_after=0.001, cancel_grace=60)
+app = rekindle.App("generated-races", evict_after=0.001, cancel_grace=60)
 
 
 class Failure(Exception):

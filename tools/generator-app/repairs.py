@@ -15,7 +15,7 @@ from rekindle import Context
 Json = dict[str, Any]
 Values = list[int | None]
 
-app = rekindle.App("generated-python-repairs", protocol="repairs.scr", edition=3, max_restarts=1000, processes=1)
+app = rekindle.App("generated-python-repairs", protocol="repairs.scr", max_restarts=1000, processes=1)
 
 
 async def _exchange(origin: Json, message: Json) -> int:

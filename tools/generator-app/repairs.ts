@@ -8,7 +8,7 @@ import { App, type Attempt, type Context } from "rekindle";
 import { requestKill } from "./world.js";
 
 const protocol = "repairs.scr";
-export const app = new App("generated-typescript-repairs", { protocol, edition: 3, maxRestarts: 1000, processes: 1 });
+export const app = new App("generated-typescript-repairs", { protocol, maxRestarts: 1000, processes: 1 });
 
 type Values = (number | null)[];
 

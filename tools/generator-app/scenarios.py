@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import threading
 import time
 from collections.abc import Coroutine
@@ -20,15 +19,12 @@ from sqlalchemy import orm
 import rekindle
 from rekindle import Context, Retry, sql
 
-_EDITION = os.environ["GENERATOR_EDITION"]
 _CALLERS = 8
 _BEYOND_GRACE_SECONDS = 2.5
 _ROUNDING_SECONDS = 0.01
 
-_options: dict[str, Any] = {} if _EDITION == "none" else {"edition": int(_EDITION)}
-app = rekindle.App(
-    f"generated-scenarios-{_EDITION}", cancel_grace="1s", evict_after="100ms", environment={"GENERATOR_EDITION": _EDITION}, **_options
-)
+# Release 0.8.0 needs the edition to follow the same rules.
+app = rekindle.App("generated-scenarios", edition=3, cancel_grace="1s", evict_after="100ms")
 
 
 @rekindle.step(idempotent=True)

@@ -47,11 +47,6 @@ interface Done {
   op: Op;
 }
 
-/** Runs calls that a stop does not refuse. */
-export function cleanUp<T>(ctx: Context, work: () => Promise<T>): Promise<T> {
-  return (ctx as unknown as { cleanup(work: () => Promise<T>): Promise<T> }).cleanup(work);
-}
-
 async function passGate({ path }: World, marks: string[]): Promise<void> {
   const prefixes = marks.map((mark) => `["${mark.replace(" ", '",')},`);
   for (let interval = FIRST_POLL_MS; ; interval = Math.min(1.5 * interval, MAX_POLL_MS)) {
@@ -116,7 +111,7 @@ async function run(role: Role, op: Op): Promise<unknown> {
     case "catch":
       return runAll(role, body).catch(() => runAll(role, handler));
     case "cleanup":
-      return cleanUp(ctx, () => runAll(role, body));
+      return ctx.cleanup(() => runAll(role, body));
     case "gather":
       return Promise.all(branches());
     case "settle":

@@ -58,15 +58,13 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--stops", action="store_true", help="compare stopped workflows with plain asyncio instead")
     parser.add_argument("--replays", action="store_true", help="compare each replay of racing Python workflows with their first run instead")
     parser.add_argument("--repairs", action="store_true", help="compare repaired sessions with a plain run of the corrected program instead")
-    parser.add_argument("--edition", type=int, choices=(1, 2, 3), help="of the app, for --oracle, --edits and --stops (default: $TEST_EDITION, or 3)")
-    parser.add_argument("--no-edition", action="store_true", help="name none, for a release that lacks it")
     parser.add_argument("--every-point", action="store_true", help="kill the agent at each point of pipelined plans")
     parser.add_argument("--every-pair", action="store_true", help="fail unless each feature of plans has met each fault")
     parser.add_argument("--nodes", type=int, default=3, help="the size of the oracle's cluster")
     parser.add_argument("--timeout", type=float, default=300, help="seconds after which a program counts as hanging")
     parser.add_argument("--language", choices=interpreters.LANGUAGES, default="python")
     parser.add_argument("--app", type=Path, help="the interpreter, if it is not in its usual place")
-    parser.add_argument("--basic", action="store_true", help="use only what release 0.2.0 has, or 0.4.0 for --edits and --record; for --oracle, outlines; for --stops, no stop and no abandoned call")
+    parser.add_argument("--basic", action="store_true", help="use only what release 0.2.0 has; for --oracle, outlines; for --stops, no stop and no abandoned call")
     parser.add_argument("--attached", action="store_true", help="run the interpreter as an attached worker")
     parser.add_argument("--lease", type=int, choices=range(2, 21), default=6, metavar="SECONDS", help="of that worker")
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS, help="what the oracle does to that worker")
@@ -83,18 +81,10 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
         parser.error("--attached needs --language python or rust")
     if options.attached and options.oracle and options.language == "rust" and options.faults != ["kill"]:
         parser.error("the Rust interpreter cannot cut or freeze itself; pass --faults kill")
-    if options.edition and not (options.stops or options.oracle or options.edits):
-        parser.error("--edition needs --stops, --oracle or --edits")
-    if options.no_edition and (options.edition or options.stops):
-        parser.error("--no-edition excludes --edition and --stops")
-    if (options.oracle or (options.edits and not options.basic)) and not (options.edition or options.no_edition):
-        if (edition := os.environ.get("TEST_EDITION") or "3") not in ("1", "2", "3"):
-            parser.error(f"TEST_EDITION must be 1, 2 or 3, but is {edition!r}")
-        options.edition = int(edition)
     if options.stops:
         if options.oracle or options.edits or options.record or options.compare or options.attached:
             parser.error("--stops excludes the other modes and --attached")
-        options.edition, options.concurrency = options.edition or 3, options.concurrency or 100
+        options.concurrency = options.concurrency or 100
     if options.replays:
         if options.stops or options.oracle or options.edits or options.record or options.compare or options.attached or options.language != "python":
             parser.error("--replays needs --language python, and excludes the other modes and --attached")
@@ -189,12 +179,12 @@ def _run_plans(options: argparse.Namespace, binary: Path, app: Path, directory: 
     # An upgrade of a nondeterministic role warns that it cannot be replayed.
     logging.getLogger("rekindle").setLevel(logging.ERROR)
     sdk, lease = options.python_sdk.absolute(), options.lease if options.attached else None
-    with interpreters.serve_killable(binary, app, directory, sdk, options.nodes, lease, options.edition) as (cluster, deploy):
+    with interpreters.serve_killable(binary, app, directory, sdk, options.nodes, lease) as (cluster, deploy):
         # A slow machine, which needs a longer timeout, would otherwise spend its time on restarts.
         killer = Killer(directory, max_wait=options.timeout / 15, faults=options.faults if options.attached else [])
         outages, coverage = Outages(cluster, deploy, killer, max(120, options.timeout / 4)), Coverage(directory / "pairs.txt")
         blackouts = Blackouts(cluster, killer) if options.every_point else None
-        has_repairs = options.edition == 3 and options.language == "python" and not options.basic
+        has_repairs = options.language == "python" and not options.basic
 
         def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Trial | Sweep:
             trial = functools.partial(Trial, client, outages, coverage)
@@ -202,7 +192,6 @@ def _run_plans(options: argparse.Namespace, binary: Path, app: Path, directory: 
                 plan = repairable(outline(seed))
             else:
                 plan = outline(seed) if options.basic else complicate(outline(seed))
-            plan.edition = options.edition or 1
             return Sweep(trial, blackouts, plan, path) if blackouts else trial(plan, path)
 
         has_passed = asyncio.run(_search(options, cluster.endpoints, killer, prepare, blackouts))
@@ -218,7 +207,7 @@ def _run_stops(options: argparse.Namespace, binary: Path, app: Path, directory: 
     def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Comparison:
         return Comparison(client, killer, seed, options.language, options.basic, path)
 
-    with interpreters.serve_killable(binary, app, directory, sdk, 1, None, options.edition) as (cluster, _):
+    with interpreters.serve_killable(binary, app, directory, sdk, 1, None) as (cluster, _):
         cluster.environment["GENERATOR_TWIN"] = TWIN
         cluster.deploy(app)
         return asyncio.run(_search(options, cluster.endpoints, killer, prepare))

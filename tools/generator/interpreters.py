@@ -34,7 +34,6 @@ def serve_killable(
     python_sdk: Path,
     nodes: int,
     lease: int | None,
-    edition: int | None = None,
     variables: Mapping[str, str] | None = None,
 ) -> Iterator[tuple[Cluster, Callable[[int], object]]]:
     """Like `serve`, with a process for each node and the agent. Also yields a function that deploys a numbered revision.
@@ -46,8 +45,6 @@ def serve_killable(
     timing = (f"--lease-ttl={ttl_ms}ms", f"--heartbeat={election_ms // 5}ms", f"--election-timeout={election_ms}ms")
     cluster = Cluster(directory, nodes=nodes, program=binary, timing=timing)
     cluster.environment.update(variables or {}, PYTHONPATH=str(python_sdk))
-    if edition:
-        cluster.environment["ORACLE_EDITION"] = str(edition)
     # The client takes only the session and the token from a callback's URL.
     cluster.node_flags = ["--public-url", f"http://{cluster.endpoints[0]}"]
     compileall.compile_dir(python_sdk / "rekindle", quiet=2)
@@ -62,25 +59,17 @@ def serve_killable(
 
 
 @contextlib.contextmanager
-def serve_editions(
-    binary: Path, app: Path, directory: Path, python_sdk: Path, files: Iterable[tuple[str, int | None]]
-) -> Iterator[Cluster]:
-    """Deploys files of the app's directory, each with an edition. The interpreters then evict no session and kill no slow worker."""
+def serve_comparison(binary: Path, app: Path, directory: Path, python_sdk: Path, files: Iterable[str]) -> Iterator[Cluster]:
+    """Deploys files of the app's directory. The interpreters then evict no session and kill no slow worker."""
     # A deployment installs the binary's TypeScript SDK only if the project has none.
     project = shutil.copytree(app.parent, directory / "app", ignore=shutil.ignore_patterns("node_modules", ".*", "__pycache__"))
     cluster = Cluster(directory, nodes=1, program=binary)
-    cluster.environment["PYTHONPATH"] = str(python_sdk)
+    cluster.environment.update(PYTHONPATH=str(python_sdk), GENERATOR_COMPARISON="1")
     with cluster:
         cluster.wait_for_agent()
-        for file, edition in files:
-            cluster.environment["GENERATOR_EDITION"] = str(edition or "none")
+        for file in files:
             cluster.deploy(project / file)
         yield cluster
-
-
-def edition_app(language: str, edition: int | None) -> str:
-    """The name of an app of `serve_editions`."""
-    return f"generated-{language}-{edition or 'none'}"
 
 
 @contextlib.contextmanager

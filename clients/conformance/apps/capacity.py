@@ -6,11 +6,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from edition import EDITION
-
 import rekindle
 
-app = rekindle.App("capacity", **EDITION)
+app = rekindle.App("capacity")
 running: set[object] = set()
 
 

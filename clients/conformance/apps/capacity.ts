@@ -5,9 +5,8 @@ import { setTimeout } from "node:timers/promises";
 
 import { App, Client, type Duration, StepTimeout, step } from "rekindle";
 
-import { EDITION } from "./edition.js";
 
-export const app = new App("capacity", EDITION);
+export const app = new App("capacity");
 const running = new Set<object>();
 
 /** Like a thread in Python, it ignores its signal. */

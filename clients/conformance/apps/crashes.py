@@ -2,12 +2,10 @@
 
 from typing import Any
 
-from edition import EDITION
-
 import rekindle
 from rekindle import Context
 
-app = rekindle.App("crashes-python", protocol="crashes.scr", **EDITION)
+app = rekindle.App("crashes-python", protocol="crashes.scr")
 
 
 @app.role("main")

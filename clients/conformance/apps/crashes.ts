@@ -2,9 +2,8 @@
 
 import { App, type Context } from "rekindle";
 
-import { EDITION } from "./edition.js";
 
-export const app = new App("crashes-typescript", { ...EDITION, protocol: "crashes.scr" });
+export const app = new App("crashes-typescript", { protocol: "crashes.scr" });
 
 async function main(ctx: Context, items: string[]): Promise<unknown[]> {
   return (await ctx.dispatch("member", items)).map(({ payload }) => payload);

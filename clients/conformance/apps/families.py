@@ -3,13 +3,12 @@
 from dataclasses import replace
 from typing import Any
 
-from edition import EDITION
 from job import Job
 
 import rekindle
 from rekindle import Context
 
-app = rekindle.App("families-python", protocol="families.scr", **EDITION)
+app = rekindle.App("families-python", protocol="families.scr")
 
 
 @app.role("main")

@@ -2,10 +2,9 @@
 
 import { App, type Context, type Failure, SessionFailed } from "rekindle";
 
-import { EDITION } from "./edition.js";
 import { Job } from "./job.js";
 
-export const app = new App("families-typescript", { ...EDITION, protocol: "families.scr" });
+export const app = new App("families-typescript", { protocol: "families.scr" });
 
 async function main(ctx: Context, job: Job): Promise<unknown> {
   await ctx.send("member[*]", "question", 10);

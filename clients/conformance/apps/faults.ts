@@ -4,10 +4,9 @@ import { setTimeout } from "node:timers/promises";
 
 import { App, type Attempt, type Context, NotExecuted, TerminalError } from "rekindle";
 
-import { EDITION } from "./edition.js";
 import { Job } from "./job.js";
 
-export const app = new App("faults-typescript", { ...EDITION, protocol: "faults.scr", maxRestarts: 3, takeover: "1s" });
+export const app = new App("faults-typescript", { protocol: "faults.scr", maxRestarts: 3, takeover: "1s" });
 
 async function main(ctx: Context, job: Job): Promise<unknown> {
   const result = await scenarios[job.scenario]?.(ctx, job);

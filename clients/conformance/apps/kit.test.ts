@@ -160,7 +160,7 @@ const QUOTE = `global protocol Quote(role buyer, role seller, role boss external
 }`;
 
 function buyerService(): App {
-  return new App("quote", { protocol: new Protocol(QUOTE), edition: 3 }).role("buyer", async (ctx, count: number) => {
+  return new App("quote", { protocol: new Protocol(QUOTE) }).role("buyer", async (ctx, count: number) => {
     const offer = await ctx.ask<number>("seller", "ask", count);
     const answer = await ctx.ask("boss", "confirm", offer.label);
     return `${offer.label === "price" ? offer.payload : "late"}, ${answer.label}`;
@@ -180,7 +180,7 @@ test("a missing role is played, with scripted choices or with all", async () => 
 });
 
 test("the apps of several services run together", async () => {
-  const seller = new App("quote", { protocol: new Protocol(QUOTE), edition: 3 }).role("seller", async (ctx) => {
+  const seller = new App("quote", { protocol: new Protocol(QUOTE) }).role("seller", async (ctx) => {
     await ctx.send("buyer", "price", (await ctx.receive<number>("buyer")).payload + 1);
   });
   assert.equal(await testing.run(seller, 2, { services: [buyerService()], choices: { boss: "yes" }, crash: "everywhere" }), "3, yes");

@@ -3,13 +3,12 @@
 import asyncio
 from dataclasses import replace
 
-from edition import EDITION
 from job import Job
 
 import rekindle
 from rekindle import Context
 
-app = rekindle.App("limits-python", protocol="limits.scr", max_concurrent_per_key=1, evict_after="100ms", takeover=1, **EDITION)
+app = rekindle.App("limits-python", protocol="limits.scr", max_concurrent_per_key=1, evict_after="100ms", takeover=1)
 app.limit("provider", rate="100/s", concurrent=1)
 
 

@@ -2,10 +2,9 @@
 
 import { App, type Attempt, type Context } from "rekindle";
 
-import { EDITION } from "./edition.js";
 import { Job } from "./job.js";
 
-export const app = new App("limits-typescript", { ...EDITION, protocol: "limits.scr", maxConcurrentPerKey: 1, evictAfter: 100, takeover: "1s" });
+export const app = new App("limits-typescript", { protocol: "limits.scr", maxConcurrentPerKey: 1, evictAfter: 100, takeover: "1s" });
 app.limit("provider", { rate: "100/s", concurrent: 1 });
 
 async function charge(job: Job, { signal }: Attempt): Promise<void> {

@@ -2,7 +2,7 @@
 
 import rekindle
 
-app = rekindle.App("links-python", protocol="links.scr", edition=3, evict_after=0.1)
+app = rekindle.App("links-python", protocol="links.scr", evict_after=0.1)
 app.external("person")
 
 

@@ -2,7 +2,7 @@
 
 import { App, type Context } from "rekindle";
 
-export const app = new App("links-typescript", { protocol: "links.scr", edition: 3, evictAfter: 100 });
+export const app = new App("links-typescript", { protocol: "links.scr", evictAfter: 100 });
 
 async function main(ctx: Context, number: number): Promise<unknown[]> {
   let total = 0;

@@ -8,11 +8,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from edition import EDITION
-
 import rekindle
 
-app = rekindle.App("outages", takeover=os.environ.get("TAKEOVER"), **EDITION)
+app = rekindle.App("outages", takeover=os.environ.get("TAKEOVER"))
 Order = dict[str, Any]
 
 

@@ -5,7 +5,6 @@ import { setTimeout } from "node:timers/promises";
 
 import { App, type Attempt, type Context, NotExecuted } from "rekindle";
 
-import { EDITION } from "./edition.js";
 
 interface Order {
   id: string;
@@ -16,7 +15,7 @@ interface Order {
   bytes?: number;
 }
 
-export const app = new App("outages", { ...EDITION, takeover: process.env["TAKEOVER"] });
+export const app = new App("outages", { takeover: process.env["TAKEOVER"] });
 
 function note(event: string, { id }: Order, { idempotencyKey }: Attempt): void {
   appendFileSync("effects", `${event} ${id} ${process.pid} ${idempotencyKey}\n`);

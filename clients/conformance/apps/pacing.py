@@ -2,13 +2,12 @@
 
 import time
 
-from edition import EDITION
 from job import Job
 
 import rekindle
 from rekindle import Context
 
-app = rekindle.App("pacing-python", evict_after="100ms", inherit_priority=True, **EDITION)
+app = rekindle.App("pacing-python", evict_after="100ms", inherit_priority=True)
 
 
 def fetch(job: Job) -> str:

@@ -2,10 +2,9 @@
 
 import { App, type Attempt, type Context, RetryAfter } from "rekindle";
 
-import { EDITION } from "./edition.js";
 import { Job } from "./job.js";
 
-export const app = new App("pacing-typescript", { ...EDITION, evictAfter: 100, inheritPriority: true });
+export const app = new App("pacing-typescript", { evictAfter: 100, inheritPriority: true });
 
 function fetchOnce(job: Job, { idempotencyKey }: Attempt): string {
   job.record(`${idempotencyKey} ${Date.now()}`);

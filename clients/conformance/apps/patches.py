@@ -6,7 +6,7 @@ import rekindle
 
 IS_NEW = os.environ.get("RELEASE") == "2"
 
-app = rekindle.App("patches", protocol="patches.scr" if IS_NEW else "unpatched.scr", edition=3, evict_after=0.05)
+app = rekindle.App("patches", protocol="patches.scr" if IS_NEW else "unpatched.scr", evict_after=0.05)
 
 
 @app.role("author")

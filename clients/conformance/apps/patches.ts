@@ -2,11 +2,10 @@
 
 import { App, type Context } from "rekindle";
 
-import { EDITION } from "./edition.js";
 
 const IS_NEW = process.env.RELEASE === "2";
 
-export const app = new App("patches", { ...EDITION, protocol: IS_NEW ? "patches.scr" : "unpatched.scr", evictAfter: 50 });
+export const app = new App("patches", { protocol: IS_NEW ? "patches.scr" : "unpatched.scr", evictAfter: 50 });
 
 async function author(ctx: Context, place: string): Promise<boolean[]> {
   await ctx.send("printer", "draft");

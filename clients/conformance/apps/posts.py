@@ -7,7 +7,7 @@ from pathlib import Path
 
 import rekindle
 
-app = rekindle.App("posts-python", edition=3, evict_after=0.1)
+app = rekindle.App("posts-python", evict_after=0.1)
 
 
 @rekindle.step(idempotent=True)

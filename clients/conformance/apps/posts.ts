@@ -6,7 +6,7 @@ import { setTimeout } from "node:timers/promises";
 
 import { App, type Attempt, type Context, type RekindleError, heartbeat, lastHeartbeat, step } from "rekindle";
 
-export const app = new App("posts-typescript", { edition: 3, evictAfter: 100 });
+export const app = new App("posts-typescript", { evictAfter: 100 });
 
 const crashOnce = step(
   "crash_once",

@@ -4,9 +4,8 @@ import { appendFileSync, existsSync, writeFileSync } from "node:fs";
 
 import { App, type Context } from "rekindle";
 
-import { EDITION } from "./edition.js";
 
-export const app = new App("rollbacks-typescript", { ...EDITION, protocol: "rollbacks.scr", onOrphan: "report" });
+export const app = new App("rollbacks-typescript", { protocol: "rollbacks.scr", onOrphan: "report" });
 
 interface Job {
   directory: string;

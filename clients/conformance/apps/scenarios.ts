@@ -2,13 +2,11 @@
 
 import { App, type Attempt, type Context, OutcomeUnknown, StepTimeout, TerminalError, Timeout } from "rekindle";
 
-import { EDITION } from "./edition.js";
 import { Job } from "./job.js";
 
 class ConnectionError extends Error {}
 
 export const app = new App("scenarios-typescript", {
-  ...EDITION,
   cancelGrace: 50,
   protocol: "scenarios.scr",
   errors: [ConnectionError],

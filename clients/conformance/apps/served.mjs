@@ -8,7 +8,7 @@ import { setTimeout } from "node:timers/promises";
 
 import { App } from "rekindle";
 
-const app = new App(basename(process.cwd()), { edition: /** @type {1 | 2 | 3} */ (Number(process.env["TEST_EDITION"] || 3)) });
+const app = new App(basename(process.cwd()));
 const note = (/** @type {string} */ text) => appendFileSync("effects", `${text}\n`);
 
 /**

@@ -1,4 +1,4 @@
-"""Stops in edition 3. ../README.md describes the scenarios."""
+"""Stops. ../README.md describes the scenarios."""
 
 import asyncio
 import dataclasses
@@ -7,7 +7,7 @@ from job import Job
 
 import rekindle
 
-app = rekindle.App("stops-python", edition=3, cancel_grace="1h", evict_after=0)
+app = rekindle.App("stops-python", cancel_grace="1h", evict_after=0)
 
 
 @rekindle.step

@@ -1,4 +1,4 @@
-/** Stops in edition 3. ../README.md describes the scenarios. */
+/** Stops. ../README.md describes the scenarios. */
 
 import { setTimeout } from "node:timers/promises";
 
@@ -6,7 +6,7 @@ import { App, type Context, TerminalError, step, stepCancelled } from "rekindle"
 
 import { Job } from "./job.js";
 
-export const app = new App("stops-typescript", { edition: 3, cancelGrace: "1h", evictAfter: 0 });
+export const app = new App("stops-typescript", { cancelGrace: "1h", evictAfter: 0 });
 
 const NEVER = new AbortController().signal;
 

@@ -8,11 +8,10 @@ import doubts
 import edits
 import keys
 import ledger
-from edition import EDITION
 
 import rekindle
 
-app = rekindle.App("workflows-python", evict_after=0.1, takeover=1, **EDITION)
+app = rekindle.App("workflows-python", evict_after=0.1, takeover=1)
 app.workflow(name="reporting", deterministic=False, on_orphan="report", checkpoint_every=1000, claim_timeout=600)(ledger.play)
 app.workflow(name="pausing", deterministic=False, on_orphan="pause", claim_timeout=600)(ledger.play)
 app.workflow(name="doubting", checkpoint_every=1)(doubts.play)

@@ -6,12 +6,11 @@ import { join } from "node:path";
 import { App, step } from "rekindle";
 
 import * as doubts from "./doubts.js";
-import { EDITION } from "./edition.js";
 import * as edits from "./edits.js";
 import * as keys from "./keys.js";
 import { play, undo } from "./ledger.js";
 
-export const app = new App("workflows-typescript", { ...EDITION, evictAfter: 100, takeover: "1s" });
+export const app = new App("workflows-typescript", { evictAfter: 100, takeover: "1s" });
 
 app.compensation("undo", undo);
 app.workflow("reporting", play, { deterministic: false, onOrphan: "report", checkpointEvery: 1000, claimTimeout: "10m" });

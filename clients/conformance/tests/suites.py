@@ -14,7 +14,7 @@ APPS = Path(__file__).resolve().parents[1] / "apps"
 BINARY = binary()
 # All roles of an app then share one process.
 IS_ATTACHED = bool(os.environ.get("CONFORMANCE_ATTACHED"))
-EDITION = int(os.environ.get("TEST_EDITION") or 3)
+EDITION = int(os.environ.get("_REKINDLE_JOURNAL_EDITION") or 3)
 
 # The file that `rekindle deploy` takes for the app SUITE-LANGUAGE. `{}` stands for the suite.
 LANGUAGES = {

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 # With the file `server`, the idempotent step kills the process that it names. No test outlasts the grace period.
 PYTHON = """
 import os, pathlib, time, rekindle
-app = rekindle.App("python", edition=3)
+app = rekindle.App("python")
 @rekindle.step
 def prepare():
     pathlib.Path("preparing").touch()
@@ -37,7 +37,7 @@ print(app.run(work, grace="1h"))
 """
 NODE = """
 const fs = require("node:fs");
-const app = new (require("rekindle").App)("node", { edition: 3 });
+const app = new (require("rekindle").App)("node");
 async function prepare() {
   fs.writeFileSync("preparing", "");
   while (!fs.existsSync("ready")) await require("node:timers/promises").setTimeout(10);

@@ -1,4 +1,4 @@
-"""In edition 3, a stopped role cleans up before it is compensated. ../README.md describes the scenarios."""
+"""A stopped role cleans up before it is compensated. ../README.md describes the scenarios."""
 
 import re
 
@@ -228,14 +228,13 @@ def test_a_wait_beside_an_older_one_gets_a_warning_with_its_line(stops):
     assert re.search(r"stops\.rs:\d+:\d+: an older wait for the signal `drop`", warning)
 
 
-def test_a_running_rust_role_enters_edition_3_at_its_next_checkpoint(cluster, tmp_path, monkeypatch):
+def test_a_rust_role_with_an_old_journal_takes_the_current_rules_at_its_next_checkpoint(cluster, tmp_path):
     def deploy(edition):
-        monkeypatch.setitem(cluster.environment, "STOPS_EDITION", edition)
-        cluster.cli("deploy", LANGUAGES["rust"].format("stops"))
+        cluster.cli("deploy", LANGUAGES["rust"].format("stops"), "--env", f"_REKINDLE_JOURNAL_EDITION={edition}")
 
     def play(name):
         (effects := tmp_path / name / "effects").parent.mkdir()
-        handle = cluster.admin.start("editions-rust.rounds", {"scenario": "", "directory": str(effects.parent), "crash": "none"})
+        handle = cluster.admin.start("stops-rust.rounds", {"scenario": "", "directory": str(effects.parent), "crash": "none"})
         until(lambda: handle.status().questions)
         return handle, lambda: effects.read_text().split()
 

@@ -255,7 +255,7 @@ def test_the_bank_of_the_example_is_tested_alone(cluster, project):
 
 @pytest.mark.slow
 def test_the_command_plays_a_service_or_runs_its_file(cluster, project):
-    head = 'import { App } from "rekindle"; export const app = new App("shop", { protocol: "../shop.scr", edition: 3 });'
+    head = 'import { App } from "rekindle"; export const app = new App("shop", { protocol: "../shop.scr" });'
     shop = 'app.role("shop", async (ctx) => (await ctx.ask("bank", "charge", 4)).payload ?? "declined");'
     bank = 'app.role("bank", async (ctx) => ctx.send("shop", "paid", (await ctx.receive<number>("shop")).payload));'
     write(project, {"shop/app.ts": head + shop, "bank/app.ts": head + bank})

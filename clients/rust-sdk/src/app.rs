@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 pub(crate) use self::manifest::Revision;
 use crate::context::Context;
-use crate::edition::{Edition, Rules};
+use crate::edition;
 use crate::error::{Error, ErrorKind, Result};
 use crate::host::{Program, role_key};
 use crate::instance::compensations::{ApplyMocks, Registry, Undo};
@@ -31,9 +31,9 @@ use crate::workflow::Workflow;
 #[non_exhaustive]
 pub enum OnOrphan {
     /// The session pauses before its next effect, and resuming it accepts the orphan.
+    #[default]
     Pause,
     /// The session continues, and lists the effect among its orphaned steps.
-    #[default]
     Report,
 }
 
@@ -42,9 +42,9 @@ pub enum OnOrphan {
 #[non_exhaustive]
 pub enum OnChange {
     /// The replay stops before any new effect, and names the argument.
+    #[default]
     Pause,
     /// The call gets the recorded outcome, and the session lists it among its orphaned steps.
-    #[default]
     Report,
 }
 
@@ -66,7 +66,6 @@ pub struct App {
     roles: HashMap<String, Role>,
     on_change: Option<OnChange>,
     inherit_priority: Option<bool>,
-    edition: Option<Rules>,
     registry: Registry,
     /// The first mistake in the declaration.
     mistake: Option<String>,
@@ -102,7 +101,6 @@ impl App {
             roles: HashMap::new(),
             on_change: None,
             inherit_priority: None,
-            edition: None,
             registry: Registry::default(),
             mistake: None,
         }
@@ -165,7 +163,6 @@ impl App {
             may_diverge: settings.is_nondeterministic() || settings.keys.contains_key("on_divergence"),
             pauses_on_change: false,
             inherits_priority: false,
-            rules: Rules::EARLIER,
             returns_result: self.roles.is_empty(),
         };
         self.roles.insert(name.to_owned(), role);
@@ -323,12 +320,12 @@ impl App {
         self.set("spread", over)
     }
 
-    /// What happens if a role does not repeat an effect that a rollback could not undo. Default: [`OnOrphan::Report`].
+    /// What happens if a role does not repeat an effect that a rollback could not undo. Default: [`OnOrphan::Pause`].
     pub fn on_orphan(self, policy: OnOrphan) -> Self {
         self.set("on_orphan", policy)
     }
 
-    /// What happens if a replay makes a recorded call with other arguments. Default: [`OnChange::Report`].
+    /// What happens if a replay makes a recorded call with other arguments. Default: [`OnChange::Pause`].
     pub fn on_change(self, policy: OnChange) -> Self {
         App { on_change: Some(policy), ..self }
     }
@@ -338,23 +335,10 @@ impl App {
         App { inherit_priority: Some(inherits), ..self }
     }
 
-    /// Edition 2 stands for [`OnOrphan::Pause`], [`OnChange::Pause`] and [`pipelined_commit`](Self::pipelined_commit). Explicit
-    /// settings win, wherever they come. Default: 1, with a warning.
-    ///
-    /// New apps use edition 3, which includes edition 2. A stop then arrives at the calls that a role awaits, and lasts: see
-    /// [`Context::cleanup`]. A running role changes to it at its next checkpoint.
+    /// Has no effect with 3, and can be removed. An app with another edition is invalid.
+    #[doc(hidden)]
     pub fn edition(mut self, edition: u32) -> Self {
-        match Edition::new(edition) {
-            Ok(edition) => {
-                self.edition = Some(edition.rules);
-                if edition.has_strict_defaults {
-                    self.settings.entry("on_orphan").or_insert_with(|| json!(OnOrphan::Pause));
-                    self.settings.entry("commit").or_insert_with(|| "pipelined".into());
-                    self.on_change.get_or_insert(OnChange::Pause);
-                }
-            }
-            Err(mistake) => self.mistake = self.mistake.or(Some(mistake)),
-        }
+        self.mistake = self.mistake.or(edition::refusal(edition));
         self
     }
 
@@ -364,11 +348,12 @@ impl App {
     }
 
     /// Lets a role see a step's result before it is durable, which saves commits. Nothing leaves the session until then.
+    /// This is the default.
     pub fn pipelined_commit(self) -> Self {
         self.set("commit", "pipelined")
     }
 
-    /// Lets a role see a step's result only once it is durable. This is the default in edition 1.
+    /// Lets a role see a step's result only once it is durable.
     pub fn sync_commit(self) -> Self {
         self.set("commit", "sync")
     }
@@ -398,35 +383,21 @@ impl App {
         self.mistake.as_ref().map_or(Ok(()), |mistake| Err(self.invalid(mistake)))
     }
 
-    /// The warning for an app that leaves the edition of some role open.
-    pub(crate) fn edition_warning(&self) -> Option<String> {
-        let is_named =
-            self.edition.is_some() || (self.roles.is_empty() && self.workflows.iter().all(|it| it.edition.is_some()));
-        let remedy = "add `.edition(3)` after reading the upgrade guide, or `.edition(1)` to keep its behaviour";
-        (!is_named).then(|| format!("app `{}` names no edition, so it follows edition 1; {remedy}", self.name))
-    }
-
     pub(crate) fn into_program(self) -> Program {
-        let workflows =
-            self.workflows.into_iter().map(|it| (it.name, it.roles, it.on_change, it.inherit_priority, it.edition));
+        let workflows = self.workflows.into_iter().map(|it| (it.name, it.roles, it.on_change, it.inherit_priority));
         let mut hosted = HashMap::new();
-        let of_app = self.edition.unwrap_or(Rules::EARLIER);
-        let mut editions = vec![(String::new(), of_app.edition())];
-        for (workflow, roles, on_change, inherit_priority, edition) in
-            workflows.chain([(String::new(), self.roles, None, None, None)])
+        for (workflow, roles, on_change, inherit_priority) in workflows.chain([(String::new(), self.roles, None, None)])
         {
-            let rules = edition.unwrap_or(of_app);
-            editions.extend((rules != of_app).then(|| (workflow.clone(), rules.edition())));
-            let pauses_on_change = on_change.or(self.on_change) == Some(OnChange::Pause);
+            let pauses_on_change = on_change
+                .or(self.on_change)
+                .map_or_else(edition::pauses_on_change_by_default, |it| it == OnChange::Pause);
             let inherits_priority = inherit_priority.or(self.inherit_priority).unwrap_or_default();
             for (name, role) in roles {
-                hosted.insert(
-                    role_key(&workflow, &name),
-                    Arc::new(Role { pauses_on_change, inherits_priority, rules, ..role }),
-                );
+                hosted
+                    .insert(role_key(&workflow, &name), Arc::new(Role { pauses_on_change, inherits_priority, ..role }));
             }
         }
-        Program { roles: hosted, registry: self.registry.into(), editions: editions.into_iter().collect() }
+        Program { roles: hosted, registry: self.registry.into() }
     }
 
     pub(crate) fn with_mocks(mut self, mocks: ApplyMocks) -> Self {

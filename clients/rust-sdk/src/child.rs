@@ -16,7 +16,7 @@ use crate::payload::{Decode, Encode, Payload, VALUE_BYTES, milliseconds};
 /// A child session that has not started, from [`Context::child`](crate::Context::child).
 ///
 /// Its calls fail with [`ErrorKind::Failed`], [`ErrorKind::TimedOut`], [`ErrorKind::Cancelled`] or [`ErrorKind::Terminated`]
-/// if the child cannot start or does not complete. In edition 3, a role that returns such an error fails its session, and dropping the
+/// if the child cannot start or does not complete. A role that returns such an error fails its session, and dropping the
 /// future of `call`, `start` or [`Child::result`] cancels the child.
 #[must_use = "a child starts only with `call`, `start` or `detach`"]
 pub struct ChildCall {

@@ -49,10 +49,6 @@ async fn dispatch(app: App) -> Result {
         Command::Worker => hosted::work(app).await,
         Command::Describe { out } => {
             let text = format!("{:#}\n", app.manifest()?);
-            // A subscriber of the program may write to standard output.
-            if let Some(warning) = app.edition_warning() {
-                let _ = writeln!(io::stderr(), "warning: {warning}");
-            }
             let Some(out) = out else { return Ok(io::stdout().write_all(text.as_bytes())?) };
             Ok(std::fs::write(&out, text).map_err(|error| format!("cannot write {}: {error}", out.display()))?)
         }

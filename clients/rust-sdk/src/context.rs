@@ -49,7 +49,7 @@ const PATCH_NAME_BYTES: usize = 200;
 /// among branches that are ready at once. In a spawned task the calls fail with [`ErrorKind::Usage`].
 ///
 /// # Cancellation
-/// When the session is cancelled, times out or fails, every pending call returns [`ErrorKind::Cancelled`]. In edition 3, so does every
+/// When the session is cancelled, times out or fails, every pending call returns [`ErrorKind::Cancelled`], and so does every
 /// later call, unless it is inside [`cleanup`](Self::cleanup). The role may clean up with steps, timers, children and outputs, but no
 /// longer send or receive. Its compensations run when it returns.
 #[derive(Clone)]
@@ -352,9 +352,8 @@ impl Context {
 
     /// Whether to take the new branch of a change to the code. It is false if the role may already have run the old code there.
     ///
-    /// In edition 3, the first answer for a name holds for the rest of the role, so one name can guard several places. It is false
-    /// after the role has restored a checkpoint of another build that lacks the name. Earlier editions act as
-    /// [`patched_each`](Self::patched_each).
+    /// The first answer for a name holds for the rest of the role, so one name can guard several places. It is false
+    /// after the role has restored a checkpoint of another build that lacks the name.
     ///
     /// For the name of a `patch` block of the protocol, it returns the session's answer, which all roles share.
     ///

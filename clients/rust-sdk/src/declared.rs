@@ -38,7 +38,7 @@ use crate::step::{Step, outside_step};
 /// }
 ///
 /// fn app(airline: Airline) -> App {
-///     App::without_protocol("trips").edition(3).state(airline).add_step(RESERVE).workflow("trip", trip)
+///     App::without_protocol("trips").state(airline).add_step(RESERVE).workflow("trip", trip)
 /// }
 /// ```
 pub struct StepDef<I, O> {

@@ -1,4 +1,7 @@
-//! Turns an edition into named rules. No other file of the SDK compares editions.
+//! Reads the journals of editions 1 and 2, which releases up to 0.8.0 wrote. No other file of the SDK compares editions.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 /// What a role does. The agent and the journal depend on these, so a released set never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -6,8 +9,6 @@
 pub(crate) struct Rules {
     /// A stop lasts outside a cleanup, and the next effect waits for the calls whose futures were dropped.
     pub(crate) settles_calls: bool,
-    /// A role whose session stops before its first run does not start.
-    pub(crate) skips_stopped_start: bool,
     /// A role that returns the error of a child fails its session, and does not restart.
     pub(crate) fails_with_child: bool,
     /// Waits and timers have signatures, so edited code has to return to them.
@@ -18,40 +19,41 @@ pub(crate) struct Rules {
 
 impl Rules {
     pub(crate) const CURRENT: Self = Self::all(true);
-    /// Of editions 1 and 2, which differ only in their defaults.
+    /// Of a journal without the memo `edition/3`.
     pub(crate) const EARLIER: Self = Self::all(false);
 
-    /// The newest edition that has these rules.
-    pub(crate) fn edition(self) -> u32 {
-        if self == Self::CURRENT { 3 } else { 2 }
-    }
-
     const fn all(holds: bool) -> Self {
-        Self {
-            settles_calls: holds,
-            skips_stopped_start: holds,
-            fails_with_child: holds,
-            signs_waits: holds,
-            keeps_patch_answers: holds,
-        }
+        Self { settles_calls: holds, fails_with_child: holds, signs_waits: holds, keeps_patch_answers: holds }
     }
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Edition {
-    pub(crate) rules: Rules,
-    /// By default, a session pauses for orphans and changed calls, and commits are pipelined.
-    pub(crate) has_strict_defaults: bool,
+/// The format of the journals that this process begins. The variable lets the project's tests produce old ones.
+static JOURNAL_EDITION: LazyLock<u32> = LazyLock::new(|| match std::env::var("_REKINDLE_JOURNAL_EDITION").as_deref() {
+    Ok("1") => 1,
+    Ok("2") => 2,
+    _ => 3,
+});
+
+pub(crate) fn writes_current_format() -> bool {
+    *JOURNAL_EDITION == 3
 }
 
-impl Edition {
-    /// The error is a message for the app's author.
-    pub(crate) fn new(edition: u32) -> Result<Self, String> {
-        match edition {
-            1 => Ok(Self { rules: Rules::EARLIER, has_strict_defaults: false }),
-            2 => Ok(Self { rules: Rules::EARLIER, has_strict_defaults: true }),
-            3 => Ok(Self { rules: Rules::CURRENT, has_strict_defaults: true }),
-            _ => Err(format!("the edition must be 1, 2 or 3, but is {edition}")),
-        }
-    }
+/// The calls in a journal of edition 1 do not.
+pub(crate) fn pauses_on_change_by_default() -> bool {
+    *JOURNAL_EDITION != 1
+}
+
+/// What a worker tells its agent. The empty name stands for all workflows.
+pub(crate) fn registered() -> BTreeMap<String, u32> {
+    BTreeMap::from([(String::new(), *JOURNAL_EDITION)])
+}
+
+/// The message for an app that asks for other rules than the current ones.
+pub(crate) fn refusal(edition: u32) -> Option<String> {
+    (edition != 3).then(|| {
+        format!(
+            "it asks for edition {edition}, but editions have ended, and every app follows the rules of edition 3\n\
+             hint: read the section \"From 0.8.0\" of docs/guides/operating/upgrades.md, and then remove `.edition({edition})`"
+        )
+    })
 }

@@ -152,7 +152,7 @@ pub struct Error {
     retry_after: Option<Delay>,
     /// The error of a step as JSON, for [`Step::catch`](crate::Step::catch).
     caught: Option<Box<str>>,
-    /// What the error means for a role of edition 3 that returns it.
+    /// What the error means for a role that returns it.
     mark: Option<ErrorKind>,
     /// The name of the step of a cleanup that has failed with it.
     pub(crate) cleanup_step: Option<Box<str>>,

@@ -34,8 +34,6 @@ pub(crate) struct Program {
     /// By [`role_key`].
     pub(crate) roles: HashMap<String, Arc<Role>>,
     pub(crate) registry: Arc<Registry>,
-    /// That of the app under the empty name, and those of the workflows that have another.
-    pub(crate) editions: BTreeMap<String, u32>,
 }
 
 /// Dropping it aborts its instances.

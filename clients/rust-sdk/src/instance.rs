@@ -93,8 +93,6 @@ pub(crate) struct Timer {
 pub(crate) struct State {
     /// Those that the role follows now; see [`upgrade`].
     pub(crate) rules: Rules,
-    /// Those of its app's edition.
-    pub(crate) app_rules: Rules,
     pub(crate) requests: Requests,
     pub(crate) memos: Memos,
     pub(crate) decodings: Decodings,
@@ -149,7 +147,6 @@ impl Instance {
     pub(crate) fn new(start: Start, now_ms: u64, port: Port, registry: Arc<Registry>) -> Self {
         let state = State {
             rules: Rules::EARLIER,
-            app_rules: Rules::EARLIER,
             requests: Requests::new(port.clone(), &start),
             memos: Memos::new(&port, start.matching()),
             decodings: Decodings::default(),
@@ -378,7 +375,7 @@ impl Instance {
         Some(Box::new(signature))
     }
 
-    /// From edition 3 on, every wait and timer has a signature, so that edited code has to return to it. `about` is that of a question.
+    /// Every wait and timer has a signature, so that edited code has to return to it. `about` is that of a question.
     pub(crate) fn sign_wait(
         &self,
         state: &State,

@@ -7,7 +7,6 @@ use futures::{FutureExt, TryFutureExt};
 use serde_json::{Map, Value};
 
 use crate::context::Context;
-use crate::edition::Rules;
 use crate::error::{Error, Result};
 use crate::instance::matching::decodings::{self, Source};
 use crate::payload::{Decode, Encode, Payload, VALUE_BYTES, milliseconds};
@@ -63,7 +62,6 @@ pub(crate) struct Role {
     pub(crate) may_diverge: bool,
     pub(crate) pauses_on_change: bool,
     pub(crate) inherits_priority: bool,
-    pub(crate) rules: Rules,
     pub(crate) returns_result: bool,
 }
 

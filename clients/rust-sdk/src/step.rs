@@ -32,7 +32,7 @@ const RECORDED_INPUT_BYTES: usize = 1 << 20;
 
 /// A side effect, made by [`Context::run`](crate::Context::run). Awaiting it runs it.
 ///
-/// If the future is dropped, the step is not retried, but its current attempt may still succeed. In edition 3, an equal call then gets
+/// If the future is dropped, the step is not retried, but its current attempt may still succeed. An equal call then gets
 /// that result. Otherwise it is compensated, or listed among the session's orphaned steps as `unreceived`.
 #[must_use = "a step runs only when it is awaited"]
 pub struct Step<T> {
@@ -179,7 +179,7 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self
     }
 
-    /// How long a stopping session waits for a running attempt, unless the step has a compensation. In edition 3, the role's next effect
+    /// How long a stopping session waits for a running attempt, unless the step has a compensation. The role's next effect
     /// also waits so long for an attempt whose future was dropped. It is also the delay of [`hedge`](Self::hedge). Default: 5 seconds.
     pub fn cancel_grace(mut self, grace: Duration) -> Self {
         self.plan.options.cancel_grace = Some(grace);
@@ -234,7 +234,7 @@ impl<T: Encode + Decode + 'static> Step<T> {
     /// If the step's future is dropped, an equal call waits for the running attempt. With this option, it starts a hedged attempt after
     /// [`cancel_grace`](Self::cancel_grace): the code runs again concurrently, under the same key, and the first success counts.
     ///
-    /// The step must be [`idempotent`](Self::idempotent) and in edition 3. It fails with [`ErrorKind::Usage`] otherwise, or if it is
+    /// The step must be [`idempotent`](Self::idempotent). It fails with [`ErrorKind::Usage`] otherwise, or if it is
     /// read-only or has a compensation, a limit or a timeout.
     pub fn hedge(mut self) -> Self {
         self.plan.options.hedge = true;
@@ -372,15 +372,10 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
                 let problem = format!("step `{}` is read-only, so it has nothing to compensate", plan.name);
                 return Err(Error::new(ErrorKind::Usage, problem));
             }
-            if plan.options.hedge {
-                let lacks_edition = (!instance.state().app_rules.settles_calls).then_some("that needs edition 3");
-                if let Some(reason) = attempt::hedging::obstacle(&plan.options, signature.is_readonly).or(lacks_edition)
-                {
-                    return Err(Error::new(
-                        ErrorKind::Usage,
-                        format!("step `{}` cannot be hedged: {reason}", plan.name),
-                    ));
-                }
+            if plan.options.hedge
+                && let Some(reason) = attempt::hedging::obstacle(&plan.options, signature.is_readonly)
+            {
+                return Err(Error::new(ErrorKind::Usage, format!("step `{}` cannot be hedged: {reason}", plan.name)));
             }
             let what = format!("the result of step `{}`", plan.name);
             instance.admit("step", Some(&plan.name)).await?;

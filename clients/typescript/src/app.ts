@@ -6,7 +6,7 @@ import { encode } from "./codecs/plain.js";
 import { type ConfinementOptions, splitConfinement } from "./confinement.js";
 import type { Compensate, Context } from "./context.js";
 import { type Duration, milliseconds } from "./durations.js";
-import { defaultsOf } from "./editions.js";
+import { checkEdition, pausesOnChangeByDefault } from "./editions.js";
 import { AppError } from "./errors.js";
 import { type LimitOptions, declareLimit } from "./flow.js";
 import type { Hook } from "./hooks.js";
@@ -51,11 +51,8 @@ export interface AppOptions extends HostingOptions {
   protocol?: string | Protocol;
   /** Which global protocol of that file, if it has several. */
   globalProtocol?: string;
-  /**
-   * The rules that the app is written for. New apps use 3, in which a stop lasts and cleanups belong in `ctx.cleanup`. It includes
-   * 2, which stands for `onOrphan: "pause", onChange: "pause", commit: "pipelined"`. Explicit options win. Default: 1.
-   */
-  edition?: 1 | 2 | 3;
+  /** @deprecated Has no effect, and can be removed. */
+  edition?: 3;
   /**
    * The error classes that steps throw and roles catch, or their base classes, as in `{ Declined }`. Any other error comes back as
    * `StepError`. A class is recorded under its first key; in an array, under its own name, which a minifier changes.
@@ -91,15 +88,15 @@ export interface AppOptions extends HostingOptions {
   recordArguments?: boolean;
   /** Run a session's roles on several agents: `true`, or the label to spread over, such as "zone". */
   spread?: boolean | string;
-  /** What happens if a role does not repeat an effect that a rollback could not undo. Default: "report". */
+  /** What happens if a role does not repeat an effect that a rollback could not undo. Default: "pause". */
   onOrphan?: "pause" | "report";
-  /** What happens if a replay makes a recorded call with other arguments. With "report", the default, it gets the recorded outcome. */
+  /** What happens if a replay makes a recorded call with other arguments. With "report", it gets the recorded outcome. Default: "pause". */
   onChange?: "pause" | "report";
   /** After a rollback, how long a new effect waits for other tasks and roles to repeat the kept ones. Default: 5 seconds. */
   claimTimeout?: Duration;
   /** How many earlier checkpoints are kept, for repairs and forks. Default: the last one while it is small, for repairs only. */
   keepCheckpoints?: number;
-  /** With "pipelined", a role sees a step's result before it is durable, which saves commits. Default: "sync". */
+  /** With "pipelined", a role sees a step's result before it is durable, which saves commits. Default: "pipelined". */
   commit?: "sync" | "pipelined";
   /** Variables for the workers. */
   environment?: Readonly<Record<string, string>>;
@@ -173,8 +170,6 @@ export class App {
   readonly roles = new Map<string, Role>();
   /** @internal */
   readonly errors: ErrorClasses;
-  /** @internal The one that the app names, if any. */
-  readonly edition: number | undefined;
   /** @internal */
   readonly pausesOnChange: boolean;
   /** @internal */
@@ -220,17 +215,16 @@ export class App {
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
     const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, maxConcurrentPerKey, ...ledger } = others;
     const { edition, claimTimeout, keepCheckpoints, takeover, inheritPriority, ...policies } = ledger;
-    const defaults = defaultsOf(edition);
-    if (parent && options.edition !== undefined) throw new AppError(`workflow \`${name}\` has no \`edition\`: set it on its app`);
-    const { onOrphan = defaults.onOrphan, onChange = defaults.onChange, commit = defaults.commit, ...rest } = policies;
+    checkEdition(name, edition);
+    // A workflow inherits what it does not set.
+    const { onOrphan = parent ? undefined : "pause", onChange, commit = parent ? undefined : "pipelined", ...rest } = policies;
     rejectUnknown(`app \`${name}\``, rest);
     for (const [option, value] of Object.entries({ onOrphan, onChange })) {
       if (value !== undefined && value !== "pause" && value !== "report") {
         throw new AppError(`\`${option}\` must be "pause" or "report", but is ${JSON.stringify(value)}`);
       }
     }
-    this.edition = parent?.edition ?? options.edition;
-    this.pausesOnChange = onChange === undefined ? parent?.pausesOnChange === true : onChange === "pause";
+    this.pausesOnChange = onChange === undefined ? (parent?.pausesOnChange ?? pausesOnChangeByDefault()) : onChange === "pause";
     this.cancelGraceMs = milliseconds(cancelGrace);
     this.inheritsPriority = inheritPriority ?? parent?.inheritsPriority ?? false;
     const inherited = parent ? parent.#hosting : {};

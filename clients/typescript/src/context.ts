@@ -118,7 +118,7 @@ export interface Attempt {
 
 export type StepFunction<T> = (attempt: Attempt) => T | PromiseLike<T>;
 
-/** Undoes a step, given its result. In edition 3, the step's recorded arguments follow. It must be idempotent. */
+/** Undoes a step, given its result. The step's recorded arguments follow the attempt. It must be idempotent. */
 export type Compensate<T> = (result: T, attempt: Attempt, ...args: any[]) => unknown;
 
 export interface StepOptions<T> {
@@ -167,7 +167,7 @@ export interface StepOptions<T> {
  * `Promise.all` and `Promise.race` resolve the same way. Everything else in it must be deterministic: put I/O, timers,
  * clocks and randomness into `step`, or use `sleep`, `now`, `random` and `uuid`. `console` writes to the session's log.
  *
- * When the session is cancelled, pending calls reject with `CancelledError`. In edition 3, so do all later calls outside
+ * When the session is cancelled, pending calls reject with `CancelledError`, and so do all later calls outside
  * `cleanup`. When the role is evicted, paused or terminated, they never settle, so no `catch` or `finally` runs.
  */
 export interface Context extends Signals {
@@ -298,7 +298,7 @@ export interface Context extends Signals {
   /**
    * Runs calls that a cancellation, a timeout or another role's failure must not cut short, such as those of a `finally` block.
    * They keep their retries, their children are not cancelled, and the role's end waits for `work`. Concurrent code outside
-   * `work` is not protected, and messages are not possible after a stop. Below edition 3, a stop still ends the calls that are open.
+   * `work` is not protected, and messages are not possible after a stop.
    *
    * ```ts
    * try { await ship(order); } finally { await ctx.cleanup(() => unlock(order)); }
@@ -322,12 +322,11 @@ export interface Context extends Signals {
 
   /**
    * Whether to take the new branch of a change to the code. It is false if the role has already run the old code there.
-   * From edition 3 on, the first answer for a name holds for the rest of the role. It does not wait, so `await` is optional.
+   * The first answer for a name holds for the rest of the role. It does not wait, so `await` is optional.
    * For the name of a `patch` block of the protocol, it returns the session's answer, which all roles share.
    *
    * @param name Identifies the change, in 1 to 200 bytes.
    * @param options With `each`, it asks again after an answer of false, so that a loop takes the new code in its next round.
-   * Editions 1 and 2 always do that.
    */
   patched(name: string, options?: { each?: boolean }): boolean;
 

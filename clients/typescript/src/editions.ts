@@ -1,20 +1,11 @@
-/** Turns an edition into named rules. No other file of the SDK compares editions. */
+/** Reads the journals of editions 1 and 2, which releases up to 0.8.0 wrote. No other file of the SDK compares editions. */
 
 import { AppError } from "./errors.js";
-
-/** For the options that an app does not set. */
-export interface Defaults {
-  readonly onOrphan?: "pause";
-  readonly onChange?: "pause";
-  readonly commit?: "pipelined";
-}
 
 /** What a role does. The agent and the journal depend on these, so a released set never changes. */
 export interface Rules {
   /** A stop lasts outside `ctx.cleanup`, and the next effect waits for the calls that have lost their callers. */
   readonly settlesCalls: boolean;
-  /** A role whose session stops before its first run does not start. */
-  readonly skipsStoppedStart: boolean;
   /** An uncaught failure of a child fails the session, and does not restart the role. */
   readonly failsWithChild: boolean;
   /** Waits and timers have signatures, so edited code has to return to them. */
@@ -26,27 +17,33 @@ export interface Rules {
 }
 
 function all(holds: boolean): Rules {
-  return {
-    settlesCalls: holds,
-    skipsStoppedStart: holds,
-    failsWithChild: holds,
-    signsWaits: holds,
-    recordsArguments: holds,
-    keepsPatchAnswers: holds,
-  };
+  return { settlesCalls: holds, failsWithChild: holds, signsWaits: holds, recordsArguments: holds, keepsPatchAnswers: holds };
 }
 
 export const CURRENT = all(true);
-/** Of editions 1 and 2, which differ only in their defaults. */
+/** Of a journal without the memo `edition/3`. */
 export const EARLIER = all(false);
 
-export function rulesOf(edition: number | undefined): Rules {
-  return edition === 3 ? CURRENT : EARLIER;
+/** The format of the journals that this process begins. The variable lets the project's tests produce old ones. */
+export function journalEdition(): number {
+  const named = process.env["_REKINDLE_JOURNAL_EDITION"];
+  return named === "1" || named === "2" ? Number(named) : 3;
 }
 
-/** @throws AppError if the value is no edition. */
-export function defaultsOf(edition: unknown = 1): Defaults {
-  if (edition === 1) return {};
-  if (edition === 2 || edition === 3) return { onOrphan: "pause", onChange: "pause", commit: "pipelined" };
-  throw new AppError(`\`edition\` must be 1, 2 or 3, but is ${JSON.stringify(edition)}`);
+export function writesCurrentFormat(): boolean {
+  return journalEdition() === 3;
+}
+
+/** The calls in a journal of edition 1 do not. */
+export function pausesOnChangeByDefault(): boolean {
+  return journalEdition() !== 1;
+}
+
+/** @throws AppError if an app asks for other rules than the current ones. */
+export function checkEdition(app: string, edition: unknown): void {
+  if (edition === undefined || edition === 3) return;
+  throw new AppError(
+    `app \`${app}\` asks for edition ${JSON.stringify(edition)}, but editions have ended, and every app follows the rules of edition 3\n` +
+      'hint: read the section "From 0.8.0" of docs/guides/operating/upgrades.md, and then remove `edition`',
+  );
 }

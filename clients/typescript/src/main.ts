@@ -7,7 +7,6 @@ import { pathToFileURL } from "node:url";
 
 import { App } from "./app.js";
 import { traceback } from "./describe.js";
-import { lintReport } from "./edition-warning.js";
 import { AppError, RekindleError, UsageError } from "./errors.js";
 import { runWorker } from "./serving/command.js";
 import { runTest } from "./testing/command.js";
@@ -50,7 +49,7 @@ async function main([command, file, ...rest]: string[]): Promise<void> {
     throw new UsageError("usage: main.js serve FILE [--version VERSION] [--role ROLE]... [--grace DURATION] [--health ADDRESS]");
   }
   const app = await load(file);
-  writeFileSync(out, JSON.stringify({ ...app.manifest(worker), lint: lintReport(app, file) }));
+  writeFileSync(out, JSON.stringify(app.manifest(worker)));
   // The app may have opened connections while it loaded.
   process.exit(0);
 }

@@ -42,7 +42,7 @@ test("a signature depends on values, and not on their order or on the names of c
   const all = new Set<string>();
   for (const group of groups) {
     const signed = await Promise.all(group.map((value) => sign(() => charge(value))));
-    for (const signature of signed) assert.deepEqual(signature, { version: "ts1", arguments: signed[0]?.arguments });
+    for (const signature of signed) assert.deepEqual(signature, { version: "ts1", pauses: true, arguments: signed[0]?.arguments });
     all.add(String(signed[0]?.arguments.map(([, digest]) => digest).sort()));
   }
   assert.equal(all.size, groups.length);
@@ -185,17 +185,16 @@ test("a replay keeps the verdict on a signal", async () => {
   only(await run(undefined, await run(strict)), "listen");
 });
 
-test("edition 2 sets three options, and explicit ones win", () => {
+test("an app has safe defaults, explicit options win, and an old edition is refused", () => {
   const settings = (options: AppOptions, onChange?: "pause" | "report"): unknown[] => {
     const app = new App("test", options);
     const { pausesOnChange } = app.workflow("w", async () => 1, { onChange });
     return [app.manifest()["on_orphan"], app.manifest()["commit"], pausesOnChange];
   };
-  assert.deepEqual(settings({}), [undefined, undefined, false]);
-  assert.deepEqual(settings({ edition: 2 }), ["pause", "pipelined", true]);
-  assert.deepEqual(settings({ edition: 2, commit: "sync" }, "report"), ["pause", "sync", false]);
-  assert.deepEqual(settings({ edition: 3 }), settings({ edition: 2 }));
-  assert.throws(() => settings({ edition: 4 as never }), /must be 1, 2 or 3/);
+  assert.deepEqual(settings({}), ["pause", "pipelined", true]);
+  assert.deepEqual(settings({ commit: "sync" }, "report"), ["pause", "sync", false]);
+  assert.deepEqual(settings({ edition: 3 }), settings({}));
+  for (const edition of [1, 2, 4]) assert.throws(() => settings({ edition: edition as never }), /"From 0.8.0" of docs\/guides\/operating\/upgrades.md/);
   assert.throws(() => settings({ onChange: "stop" as never }), /`onChange` must be/);
 });
 
@@ -218,27 +217,27 @@ test("a replay takes its results from a forecast until a request differs", async
   assert.deepEqual(frames.flatMap((it) => (it.type === "step" ? [it.call.foreseen] : [])), [true, true, undefined, undefined]);
 });
 
-function startEdition3(run: RoleFunction, matching: Matching = {}): Promise<Frame[]> {
+function startCurrent(run: RoleFunction, matching: Matching = {}): Promise<Frame[]> {
   const memos = { "edition/3": "0", ...matching.memos };
-  return new Agent(new App("test", { edition: 3 }).role("a", run)).start({ ledger: { matching: { ...matching, memos }, stops: true }, signals: true });
+  return new Agent(new App("test").role("a", run)).start({ ledger: { matching: { ...matching, memos }, stops: true }, signals: true });
 }
 
-test("in edition 3 a patch keeps an answer of false, unless it is asked each time", async () => {
-  const behind = await startEdition3((ctx) => ctx.sleep(ctx.patched("fee") ? 2 : 1), { recorded: { answers: 1 } });
+test("a patch keeps an answer of false, unless it is asked each time", async () => {
+  const behind = await startCurrent((ctx) => ctx.sleep(ctx.patched("fee") ? 2 : 1), { recorded: { answers: 1 } });
   const role: RoleFunction = (ctx) => Promise.resolve([ctx.patched("fee"), ctx.patched("fee", { each: true }), ctx.patched("other")]);
-  assert.deepEqual(resultOf(await startEdition3(role, { memos: memosOf(behind) })), [false, true, true]);
+  assert.deepEqual(resultOf(await startCurrent(role, { memos: memosOf(behind) })), [false, true, true]);
 });
 
 test("the agent's answer to a patch of the protocol holds in a replay and after it", async () => {
   const memos = { "patch/on": "0/0", "patch/off": "4294967295/0" };
   const role: RoleFunction = (ctx) => Promise.resolve([ctx.patched("on"), ctx.patched("off"), ctx.patched("off", { each: true })]);
   for (const matching of [{ memos }, { memos, recorded: { answers: 1 } }]) {
-    assert.deepEqual(resultOf(await startEdition3(role, matching)), [true, false, false]);
+    assert.deepEqual(resultOf(await startCurrent(role, matching)), [true, false, false]);
   }
 });
 
-test("in edition 3 waits and timers have signatures, and an aborted timer leaves a memo", async () => {
-  const frames = await startEdition3(async (ctx) => {
+test("waits and timers have signatures, and an aborted timer leaves a memo", async () => {
+  const frames = await startCurrent(async (ctx) => {
     const controller = new AbortController();
     const timer = ctx.sleep(5, { signal: controller.signal }).catch(() => undefined);
     controller.abort();

@@ -1,4 +1,4 @@
-/** Edition 3: the lasting stop, cleanups, and the calls that lose their callers. */
+/** The lasting stop, cleanups, and the calls that lose their callers. */
 
 import assert from "node:assert/strict";
 
@@ -10,13 +10,14 @@ import { test } from "./limit.js";
 const LEDGER = { extended: true, stops: true, matching: {} };
 const STOP = { type: "stop", reason: "stopped" } as const;
 
-function appOf(run: RoleFunction, edition: 2 | 3 = 3, cancelGrace = 60_000): App {
-  return new App("test", { edition, cancelGrace }).role("a", run);
+function appOf(run: RoleFunction, cancelGrace = 60_000): App {
+  return new App("test", { cancelGrace }).role("a", run);
 }
 
-async function started(...app: Parameters<typeof appOf>): Promise<Agent> {
-  const agent = new Agent(appOf(...app));
-  await agent.start({ signals: true, ledger: LEDGER });
+async function started(run: RoleFunction, edition: 2 | 3 = 3, cancelGrace?: number): Promise<Agent> {
+  const agent = new Agent(appOf(run, cancelGrace));
+  process.env["_REKINDLE_JOURNAL_EDITION"] = String(edition);
+  await agent.start({ signals: true, ledger: LEDGER }).finally(() => delete process.env["_REKINDLE_JOURNAL_EDITION"]);
   return agent;
 }
 
@@ -32,7 +33,7 @@ function omissions(frames: readonly Frame[]): string[] {
   return frames.flatMap((frame) => (frame.type === "omitted" ? [frame.name + (frame.error === undefined ? "" : " failed")] : []));
 }
 
-test("a running role changes its edition at the first checkpoint after its replay", async () => {
+test("a role with an old journal takes the current rules at the first checkpoint after its replay", async () => {
   const agent = new Agent(
     appOf(async (ctx) => {
       for (;;) await ctx.checkpoint().then(() => ctx.sleep(1));
@@ -182,14 +183,14 @@ test("a retry around a race makes a new call, and does not wait for the hung one
 });
 
 for (const [edition, graceMs] of [[2, undefined], [3, 60_000]] as const) {
-  test(`in edition ${edition}, the loser of a race is abandoned when its role returns`, async () => {
+  test(`in a journal of edition ${edition}, the loser of a race is abandoned when its role returns`, async () => {
     const agent = await started((ctx) => Promise.race([act(ctx, "book"), ctx.sleep(1)]), edition);
     const { key, attempt, grace_ms, interrupted } = only(await agent.send({ type: "fired", request: 2, now: 1 }), "abandon");
     assert.deepEqual([key, attempt, grace_ms, interrupted], ["0/step/book/1", 1, graceMs, undefined]);
     assert.deepEqual(types(await agent.step(1)), ["done"]);
   });
 
-  test(`in edition ${edition}, a compensation gets ${edition === 3 ? "the recorded" : "no"} arguments`, async () => {
+  test(`in a journal of edition ${edition}, a compensation gets ${edition === 3 ? "the recorded" : "no"} arguments`, async () => {
     const given: unknown[] = [];
     const agent = await started(async (ctx) => {
       const order = { total: 100 };

@@ -68,10 +68,10 @@ async def talk(ctx: rekindle.Context, options: tuple[str, int, bool]) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--turns", type=int, default=500)
-    parser.add_argument("--edition", type=int, default=3)
     parser.add_argument("--case", choices=CASES, action="append", help="default: all")
     options = parser.parse_args()
-    app = rekindle.App("replay", edition=options.edition)
+    # Release 0.8.0 needs the edition to follow the same rules.
+    app = rekindle.App("replay", edition=3)
     workflow = app.workflow(talk)
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), app.serve() as client:
         print("argument          idempotent  first run ms  replay ms")

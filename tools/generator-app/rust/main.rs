@@ -237,10 +237,6 @@ fn declare(name: &str, main: RoleSettings) -> App {
         .external("user")
 }
 
-fn oracle_edition() -> Option<u32> {
-    std::env::var("ORACLE_EDITION").ok()?.parse().ok()
-}
-
 #[tokio::main]
 async fn main() -> ExitCode {
     if std::env::var_os(repairs::SWITCH).is_some() {
@@ -250,12 +246,8 @@ async fn main() -> ExitCode {
     let revision = std::env::var("REVISION").ok().and_then(|number| number.parse().ok()).unwrap_or(0);
     let twin = std::env::var("GENERATOR_TWIN").unwrap_or_default();
     let name = if twin.is_empty() { NAME.to_owned() } else { format!("{NAME}-{twin}") };
-    let mut app = declare(&name, RoleSettings::default());
-    if let Some(edition) = oracle_edition() {
-        app = app.edition(edition).environment("ORACLE_EDITION", &edition.to_string());
-        app = stops::add_workflow(app.environment("GENERATOR_TWIN", &twin));
-    }
-    plans::add_workflows(app)
+    let app = declare(&name, RoleSettings::default()).environment("GENERATOR_TWIN", &twin);
+    plans::add_workflows(stops::add_workflow(app))
         .evict_after(Duration::from_millis(200))
         .keep(Duration::from_hours(24 + revision))
         .takeover(Duration::from_secs(1))

@@ -141,8 +141,7 @@ impl<'a> Task<'a> {
                 let values = self.clone().run_all(&action.branches[0]).await;
                 world.note("finally", action.id, ())?;
                 let cleanup = self.clone().run_all(&action.branches[1]);
-                let is_protected = crate::oracle_edition() >= Some(3);
-                let cleaned = if is_protected { ctx.cleanup(cleanup).await? } else { cleanup.await? };
+                let cleaned = ctx.cleanup(cleanup).await?;
                 json!([values?, cleaned])
             }
             "raise" if world.is_among_first(1, "raise", action.id)? => return Err("a planned failure".into()),

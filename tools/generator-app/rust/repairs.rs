@@ -202,7 +202,6 @@ pub(crate) fn app() -> App {
         app.role_with("helper", assist, shared().checkpoint_every(1))
     };
     declare(NAME)
-        .edition(3)
         .max_restarts(1000)
         .environment(SWITCH, "1")
         .step("perform", perform)

@@ -89,13 +89,13 @@ class _Batch:
         self._client.start(f"{APP}.barrier").result(self._setup.timeout)
 
     def _edit(self) -> None:
-        setup, is_basic = self._setup, self._setup.settings.on_change is None
+        setup = self._setup
         self._project.write([it.case.new for it in self._sessions], setup.settings, setup.build == "minified")
         for session in self._sessions:
             session.note_edit()
-        verdicts = self._host.try_release(2, is_basic)
+        verdicts = self._host.try_release(2)
         for session in self._open:
-            session.outcome.verdict = verdicts.get(session.id, Verdict("same" if is_basic else "nothing"))
+            session.outcome.verdict = verdicts.get(session.id, Verdict("nothing"))
 
     def _upgrade(self) -> None:
         """Moves all sessions whatever their verdict, because only the real replay can confirm it."""

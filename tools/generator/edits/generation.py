@@ -14,7 +14,7 @@ HARMLESS = ("comments", "moved functions", "unused definitions", "step body", "d
 CARELESS = ("insert", "delete", "swap", "argument", "about", "step name", "class name", "field name", "required field")
 UNEDITED = ("threads", "sets", "timestamps")
 WIDE = ("enum member", "moved step", "removed wait", "changed sleep", "changed object", "lazy client")
-"""The kinds that need edition 3. The last two have only harmless edits."""
+"""The kinds of a wide case. The last two have only harmless edits."""
 
 _MODEL_EDITS = ("class name", "field name", "required field")
 _ITEMS = ("goods", "fee", "tip")
@@ -30,19 +30,19 @@ T = TypeVar("T")
 Body = list[Group | Fetch]
 
 
-def generate(seed: int, language: str, is_basic: bool = False, is_wide: bool = False) -> Case:
-    """A basic case has neither `ctx.patched` nor `varies`. Half of the wide ones are of a kind in `WIDE`."""
-    return _Generator(seed, language, is_basic, is_wide).case()
+def generate(seed: int, language: str, is_wide: bool = False) -> Case:
+    """Half of the wide cases are of a kind in `WIDE`."""
+    return _Generator(seed, language, is_wide).case()
 
 
 class _Generator:
-    def __init__(self, seed: int, language: str, is_basic: bool, is_wide: bool) -> None:
-        self._seed, self._language, self._is_basic = seed, language, is_basic
+    def __init__(self, seed: int, language: str, is_wide: bool) -> None:
+        self._seed, self._language = seed, language
         self._random = Random(seed)
         self._edit = self._random.choice([*HARMLESS, *CARELESS, *CARELESS[:4] * 3, *CARELESS[4:], *UNEDITED * 2])
         if is_wide and self._chance(0.5):
             self._edit = self._random.choice(WIDE if language == "python" else ("moved step", "removed wait"))
-        self._is_patched = self._chance(0.35) and self._edit in CARELESS and not is_basic
+        self._is_patched = self._chance(0.35) and self._edit in CARELESS
         self._loop: Loop = "" if self._edit in ("moved step", "removed wait", "changed sleep") else self._weighted(_LOOPS)
         self._steps = [self._step("pay"), self._step("mail")]
         self._has_price = self._edit in (*_MODEL_EDITS, "default field", "enum member", "changed object") or self._chance(0.15)
@@ -78,7 +78,7 @@ class _Generator:
         elif recovery == "readonly":
             style = "declared"
         is_reversible = recovery != "readonly" and self._chance(0.4)
-        varies = self._chance(0.5) and self._edit == "timestamps" and style == "declared" and not self._is_basic
+        varies = self._chance(0.5) and self._edit == "timestamps" and style == "declared"
         model = Model(f"{service.title()}{self._seed}", self._chance(0.3)) if style == "model" else None
         return Step(f"{service}_{self._seed}", service, style, recovery, is_reversible, varies, model)
 

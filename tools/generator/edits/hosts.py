@@ -40,16 +40,14 @@ class Host(ABC):
     def kill(self) -> None:
         """Kills the worker. No session advances until the next release starts."""
 
-    def try_release(self, release: int, is_basic: bool) -> dict[str, Verdict]:
-        """Returns the verdicts by session. Release 0.4.0 has only `deploy --check`, which lists only those that differ."""
-        command = "deploy" if is_basic else self._trial_command
+    def try_release(self, release: int) -> dict[str, Verdict]:
+        """Returns the verdicts by session."""
+        command = self._trial_command
         flags = ["--env", f"PYTHONHASHSEED={release}"] * (command == "deploy")
         done = self._commands.run(command, self._project.file, "--check", "-o", "json", *flags, PYTHONHASHSEED=str(release))
         if '"incompatible"' not in done.stdout:
             raise ClusterError(f"the trial failed:\n{done.stdout}{done.stderr}")
         report = json.loads(done.stdout)
-        if is_basic:
-            return {it["session"]: Verdict("differs", it["reason"]) for it in report["incompatible_sessions"]}
         return {it["session"]: Verdict(it["verdict"], it["reason"]) for it in report["sessions"]}
 
     def _start_cluster(self) -> None:

@@ -34,7 +34,7 @@ class Outcome(Evidence):
     warnings: list[str] = field(default_factory=list)
 
 
-def check(case: Case, outcome: Outcome, on_change: str | None) -> list[Violation]:
+def check(case: Case, outcome: Outcome, on_change: str) -> list[Violation]:
     """Returns the rules that a session has broken."""
     return list(dict.fromkeys(_Judge(case, outcome, on_change == "pause").check()))
 

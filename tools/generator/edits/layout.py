@@ -11,12 +11,11 @@ SET_MEMBERS = ("ann", "bob", "cy", "dee")
 
 
 class Settings(NamedTuple):
-    """The options of an app. `on_change` and `takeover` are None for release 0.4.0, which lacks them."""
+    """The options of an app."""
 
-    on_change: str | None
+    on_change: str
     claim_timeout: str
-    takeover: str | None = None
-    edition: int | None = None
+    takeover: str
 
 
 def indent(lines: list[str]) -> list[str]:

@@ -44,11 +44,11 @@ def modules(sources: list[Source], settings: Settings) -> dict[str, str]:
     return {
         "app": "from shared import app\n" + "".join(f"import {source.name}\n" for source in sources),
         "shared": _IMPORTS + _SHARED.format(app=APP, options=options),
-        **{source.name: f"{_IMPORTS}from shared import app, child\n\n{program(source, settings.edition)}" for source in sources},
+        **{source.name: f"{_IMPORTS}from shared import app, child\n\n{program(source)}" for source in sources},
     }
 
 
-def program(source: Source, edition: int | None = None) -> str:
+def program(source: Source) -> str:
     """A workflow and its definitions."""
     classes = [_tiers(fetch.model) for fetch in source.fetches() if fetch.model.tiers]
     classes += [_price_class(fetch, source) for fetch in source.fetches()]
@@ -59,7 +59,7 @@ def program(source: Source, edition: int | None = None) -> str:
     if "unused definitions" in source.cosmetics:
         functions.append(["@rekindle.step", f"def unused_{source.name}(names):", "    return {*names, lambda: 0}"])
     text = arrange(source, classes, [*functions, _workflow(source)], "#")
-    return text.replace('patched("edit")', 'patched("edit", each=True)') if source.loop and edition == 3 else text
+    return text.replace('patched("edit")', 'patched("edit", each=True)') if source.loop else text
 
 
 def _tiers(model: Model) -> list[str]:

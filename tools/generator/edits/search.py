@@ -37,10 +37,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def check_arguments(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
     """Exits if the mode cannot run with these options."""
-    if options.oracle or options.attached or options.app or options.language not in PROJECTS:
-        parser.error("--edits needs Python or TypeScript, and excludes --oracle, --attached and --app")
-    if options.edition and options.basic:
-        parser.error("--edits takes either --edition or --basic")
+    if options.oracle or options.attached or options.app or options.basic or options.language not in PROJECTS:
+        parser.error("--edits needs Python or TypeScript, and excludes --oracle, --attached, --app and --basic")
     if not 1 <= options.batch <= MAX_PROGRAMS:
         parser.error(f"--batch takes a number from 1 to {MAX_PROGRAMS}")
     if options.language == "typescript" and not shutil.which("esbuild"):
@@ -71,14 +69,14 @@ def run(options: argparse.Namespace, binary: Path, directory: Path) -> bool:
 def _setup(options: argparse.Namespace, binary: Path, number: int) -> Setup:
     """With the default flags, six consecutive batches have each kind of worker with each setting, and two are installed."""
     hosting = options.hosting[number % len(options.hosting)]
-    on_change = None if options.basic else options.on_change[number % len(options.on_change)]
-    settings = Settings(on_change, options.claim_timeout, None if options.basic else _TAKEOVER, options.edition)
+    on_change = options.on_change[number % len(options.on_change)]
+    settings = Settings(on_change, options.claim_timeout, _TAKEOVER)
     build = options.build[number // 2 % len(options.build)]
     return Setup(binary, options.python_sdk.absolute(), options.timeout, options.language, hosting, settings, build)
 
 
 def _run_batch(seeds: list[int], setup: Setup, directory: Path) -> Counter[str]:
-    cases = [generate(seed, setup.language, setup.settings.on_change is None, setup.settings.edition is not None) for seed in seeds]
+    cases = [generate(seed, setup.language, is_wide=True) for seed in seeds]
     counts: Counter[str] = Counter()
     for session in batches.run(cases, setup, directory):
         case, outcome = session.case, session.outcome
@@ -97,8 +95,7 @@ def _run_batch(seeds: list[int], setup: Setup, directory: Path) -> Counter[str]:
 
 def _report(session: Session, violations: list[Violation], setup: Setup, path: Path) -> None:
     case, outcome = session.case, session.outcome
-    setting = f"--on-change {setup.settings.on_change}" if setup.settings.on_change else "--basic"
-    setting += f" --edition {setup.settings.edition}" if setup.settings.edition else " --no-edition"
+    setting = f"--on-change {setup.settings.on_change}"
     flags = f"--language {setup.language} --hosting {setup.hosting} {setting} --build {setup.build} --seeds {case.seed}"
     summary = f"seed {case.seed} ({case.edit}): " + "; ".join(f"[{it.rule}] {it.detail}" for it in violations)
     old, new = (PROJECTS[setup.language].program(source).splitlines() for source in (case.old, case.new))

@@ -36,15 +36,13 @@ def module(sources: list[Source], settings: Settings) -> str:
     errors = [(fetch.model, source) for source in sources for fetch in source.fetches() if fetch.origin == "error"]
     classes = "".join(_error_class(model, source) for model, source in errors)
     names = ", ".join(model.name for model, _ in errors)
-    options = f'onChange: "{settings.on_change}", errors: {{ {names} }}' if settings.on_change else f"errors: [{names}]"
-    options += f', claimTimeout: "{settings.claim_timeout}"'
-    options += f", edition: {settings.edition}" if settings.edition else ""
-    options += f', takeover: "{settings.takeover}"' if settings.takeover else ""
+    options = f'onChange: "{settings.on_change}", errors: {{ {names} }}'
+    options += f', claimTimeout: "{settings.claim_timeout}", takeover: "{settings.takeover}"'
     app = f'export const app = new App("{APP}", {{ evictAfter: 50, maxRestarts: 2, processes: 1, {options} }});\n'
-    return _IMPORTS + classes + app + _SHARED + "".join(program(source, settings.edition) for source in sources)
+    return _IMPORTS + classes + app + _SHARED + "".join(program(source) for source in sources)
 
 
-def program(source: Source, edition: int | None = None) -> str:
+def program(source: Source) -> str:
     """A workflow and its definitions, except for classes of errors, which precede the app."""
     parsers = [_parser(fetch.model, source) for fetch in source.fetches() if fetch.origin in ("input", "signal")]
     functions = [_quote(fetch, source) for fetch in source.fetches() if fetch.origin in ("result", "error")]
@@ -52,7 +50,7 @@ def program(source: Source, edition: int | None = None) -> str:
     if "unused definitions" in source.cosmetics:
         functions.append([f'step("unused_{source.name}", (names: string[]) => new Set(names));'])
     text = arrange(source, parsers, [*functions, _workflow(source)], "//")
-    return text.replace('patched("edit")', 'patched("edit", { each: true })') if source.loop and edition == 3 else text
+    return text.replace('patched("edit")', 'patched("edit", { each: true })') if source.loop else text
 
 
 def _error_class(model: Model, source: Source) -> str:

@@ -14,32 +14,27 @@ HOLDERS = {
     "typescript": ("closure", "variable", "receiver", "loop", "result"),
 }
 MEMORIES = ("number", "token", "list", "data")
-EDITIONS = (2, None, 2, None, 3)
-"""By the seed's remainder."""
 _FIRST_ADDED_ID = 1000
 _HOUR_MS = 3_600_000
 
 
 @dataclass
 class Case:
-    """A program or the name of a scenario, and the edition of its app. Scenarios have negative seeds."""
+    """A program or the name of a scenario. Scenarios have negative seeds."""
 
     seed: int
-    edition: int | None
     program: Program
     scenario: str | None = None
 
 
 def of_scenarios() -> list[Case]:
-    """Each workflow in each edition, and the schedules."""
-    named = [(name, edition) for name in scenarios.WORKFLOWS for edition in dict.fromkeys(EDITIONS)]
-    named += [(name, None) for name in scenarios.SCHEDULES]
-    return [Case(-number, edition, Program([]), name) for number, (name, edition) in enumerate(named, 1)]
+    """The workflows and the schedules."""
+    return [Case(-number, Program([]), name) for number, name in enumerate([*scenarios.WORKFLOWS, *scenarios.SCHEDULES], 1)]
 
 
-def generate(seed: int, language: str, has_editions: bool = True) -> Case:
+def generate(seed: int, language: str) -> Case:
     """Returns the same case for the same arguments."""
-    return Case(seed, EDITIONS[seed % len(EDITIONS)] if has_editions else None, _Rewriter(seed, language).program())
+    return Case(seed, _Rewriter(seed, language).program())
 
 
 class _Rewriter(Dice):

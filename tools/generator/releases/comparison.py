@@ -61,8 +61,8 @@ def _version(binary: Path) -> str:
 def record(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
     """Writes the recording, unless a program hangs or a scenario does not complete."""
     seeds = dict.fromkeys(options.seeds or range(options.seed, options.seed + options.programs))
-    cases = [generate(seed, options.language, has_editions=not options.basic) for seed in seeds]
-    if options.language == "python" and not (options.seeds or options.basic):
+    cases = [generate(seed, options.language) for seed in seeds]
+    if options.language == "python" and not options.seeds:
         cases += of_scenarios()
     played = list(zip(cases, _play(cases, options, binary, app, directory)))
     if hanging := [case.seed for case, outcome in played if not _ENDS.issuperset(outcome.statuses.values())]:
@@ -92,7 +92,7 @@ def compare(options: argparse.Namespace, binary: Path, app: Path, directory: Pat
             counts[f"equal to another run on {recording.release}"] += 1
         else:
             counts["unlisted"] += 1
-            print(f"seed {case.seed}{f' ({case.scenario})' if case.scenario else ''}, edition {case.edition or 'none'}:\n{describe(old, new)}")
+            print(f"seed {case.seed}{f' ({case.scenario})' if case.scenario else ''}:\n{describe(old, new)}")
     print(f"{len(chosen)} programs of {recording.release}: " + ", ".join(f"{n} {it}" for it, n in counts.items()))
     if counts["unlisted"]:
         print(f"events: {directory}\nhint: explain an intended difference in {intended.GUIDE}, and list it in {intended.__file__}")
@@ -117,6 +117,6 @@ def _also_occurs(case: Case, outcome: Outcome, options: argparse.Namespace, app:
 
 def _play(cases: list[Case], options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> list[Outcome]:
     warnings.filterwarnings("ignore", ".* has orphaned steps")
-    files = {(scenarios.APP_FILE if case.scenario else app.name, case.edition) for case in cases}
-    with interpreters.serve_editions(binary, app, directory, options.python_sdk.absolute(), files) as cluster:
+    files = {scenarios.APP_FILE if case.scenario else app.name for case in cases}
+    with interpreters.serve_comparison(binary, app, directory, options.python_sdk.absolute(), files) as cluster:
         return asyncio.run(runs.play(cases, options.language, cluster, directory, options.concurrency or _LANES, options.timeout))

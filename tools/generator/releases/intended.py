@@ -34,11 +34,4 @@ def find(recording: Recording, case: Case, old: Outcome, new: Outcome) -> Differ
     return next((it for it in DIFFERENCES if it.release == recording.release and case.scenario in it.scenarios), None)
 
 
-DIFFERENCES = [
-    Difference("a full wait", "0.7.0", ("fixed_backoff",), "Jitter no longer shortens a wait"),
-    Difference("a real clock", "0.7.0", ("loop_time",), "A deadline from `time.monotonic()` no longer expires early"),
-    Difference("a finished cleanup", "0.7.0", ("draining_task", "sleeping_cleanup"), "waits for a task that still works"),
-    Difference("restored data", "0.7.0", ("locked_cart",), "A lock is not a connection"),
-    Difference("a committed transaction", "0.7.0", ("frozen_transaction",), "may hold a frozen dict"),
-    Difference("kept schedules", "0.7.0", ("edited_schedules", "busy_schedules"), "Edited unnamed schedules keep their order"),
-]
+DIFFERENCES: list[Difference] = []

@@ -9,7 +9,6 @@ from pathlib import Path
 import rekindle
 from tools.cluster import Cluster
 
-from .. import interpreters
 from ..driver import Run
 from ..history import Violation, note, read_events
 from ..kills import Killer
@@ -54,11 +53,10 @@ async def play(cases: list[Case], language: str, cluster: Cluster, directory: Pa
         if case.scenario in scenarios.SCHEDULES:
             return await asyncio.to_thread(scenarios.play_schedules, cluster, case.scenario)
         if case.scenario is not None:
-            workflow = f"{interpreters.edition_app('scenarios', case.edition)}.{case.scenario}"
-            return await scenarios.play_workflow(client, workflow, directory / f"{case.scenario}-{case.edition}", timeout)
+            return await scenarios.play_workflow(client, f"generated-scenarios.{case.scenario}", directory / case.scenario, timeout)
         async with free:
             run = _FixedRun(client, idle_killer, case.program, directory / f"seed-{case.seed}.jsonl")
-            await run.play(interpreters.edition_app(language, case.edition), timeout)
+            await run.play(f"generated-{language}", timeout)
             return observe(case.program, run.history, run.orphaned_steps)
 
     async with rekindle.AsyncClient(cluster.endpoints, timeout=timeout) as client:

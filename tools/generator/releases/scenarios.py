@@ -59,7 +59,7 @@ SCHEDULES = {
 
 
 def right_outcome(name: str) -> Outcome:
-    """That of a scenario, in every edition."""
+    """That of a scenario."""
     return _outcome(*(WORKFLOWS | SCHEDULES)[name])
 
 

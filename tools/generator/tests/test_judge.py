@@ -28,12 +28,12 @@ def events(ledger, session=""):
     return [event(at, *entry) for at, entry in enumerate([("variant", 0), *entries])]
 
 
-def rules(actions, ledger, values=None, mode="report", child="", edition=1, **told):
+def rules(actions, ledger, values=None, mode="report", child="", **told):
     """Without values, the session was cancelled. It was rolled back unless it is deterministic."""
     defaults = {"status": "cancelled", "operations": ["cancel"]} if values is None else {}
     defaults["rollbacks"] = [] if mode == "replay" else ["failure"]
     evidence = Evidence("s", events(ledger, child), result=[[0, values]], **defaults | told)
-    return sorted({violation.rule for violation in check(Plan([Round([actions])], mode=mode, edition=edition), evidence)})
+    return sorted({violation.rule for violation in check(Plan([Round([actions])], mode=mode), evidence)})
 
 
 def test_the_result_has_live_effects_of_its_own_requests():
@@ -183,11 +183,10 @@ def test_a_cancellation_that_skips_the_cleanup_reports_the_block():
     assert rules(block, locked, orphans=[REPORT]) == []
 
 
-def test_edition_3_judges_a_cleanup_by_its_effect():
+def test_a_cleanup_is_judged_by_its_effect():
     block, entered = [Action("try", 3, branches=[[call()], [call(2)]])], [("try", None, 3), A, ("finally", None, 3)]
-    assert rules(block, entered, edition=2) == []
-    assert rules(block, entered, edition=3) == ["cleanup"]
-    assert rules(block, [*entered, ("effect", B, 2), ("return", B, 2)], edition=3) == []
+    assert rules(block, entered) == ["cleanup"]
+    assert rules(block, [*entered, ("effect", B, 2), ("return", B, 2)]) == []
 
 
 def test_a_pool_pays_an_interrupted_item_under_one_key():
@@ -282,7 +281,7 @@ SUPPLY = [("supply", SUPPLIED, 1), ("supplied", SUPPLIED, 1), ("seen", SUPPLIED,
 
 def repaired(actions, ledger, values=None, **told):
     operations = ["rewind"] if values else ["rewind", "cancel"]
-    return rules(actions, ledger, values, "replay", edition=3, operations=operations, rollbacks=["rewind"], **told)
+    return rules(actions, ledger, values, "replay", operations=operations, rollbacks=["rewind"], **told)
 
 
 def test_a_session_continues_as_if_its_step_had_returned_the_supplied_result():

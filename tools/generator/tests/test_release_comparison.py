@@ -42,32 +42,32 @@ def test_programs_behave_as_on_the_previous_release(capsys):
     assert not unused
 
 
-@pytest.mark.parametrize("difference", intended.DIFFERENCES, ids=lambda it: it.name)
-def test_the_upgrade_guide_has_each_intended_difference(difference):
-    section = (ROOT / intended.GUIDE).read_text().partition(f"\n## From {difference.release}\n")[2].partition("\n## ")[0]
-    assert difference.line in " ".join(section.split())
+def test_the_upgrade_guide_has_each_intended_difference():
+    guide = (ROOT / intended.GUIDE).read_text()
+    for difference in intended.DIFFERENCES:
+        section = guide.partition(f"\n## From {difference.release}\n")[2].partition("\n## ")[0]
+        assert difference.line in " ".join(section.split())
 
 
-def test_the_sample_refunds_or_pauses_for_each_kind_of_changed_object_in_each_edition():
+def test_the_sample_refunds_or_pauses_for_each_kind_of_changed_object():
     refunded = {
-        (case.edition, op.holder)
+        op.holder
         for case, outcome in sample()
         for op in programs.walk(case.program.ops)
         if isinstance(op, Purchase) and op.shipped
         if ["refund", op.id] in [it[:2] for it in sum(outcome.ledgers.values(), [])] or "compensate_with" in str(outcome.reasons)
     }
-    assert refunded >= {(edition, holder) for edition in (None, 2) for holder in cases.HOLDERS["python"]}
+    assert refunded >= set(cases.HOLDERS["python"])
 
 
 def test_the_sample_replays_each_kind_of_object_with_a_connection():
     booked = {
-        (case.edition, op.memory)
+        op.memory
         for case, outcome in sample()
         for op in case.program.ops
         if isinstance(op, Booking) and [it[:2] for it in outcome.ledgers.get("main", [])].count(["book", op.id]) == 2
     }
-    assert {edition for edition, _ in booked} == set(cases.EDITIONS)
-    assert {memory for _, memory in booked} == set(cases.MEMORIES)
+    assert booked == set(cases.MEMORIES)
 
 
 def test_a_stored_program_equals_the_generated_one():
@@ -76,7 +76,7 @@ def test_a_stored_program_equals_the_generated_one():
         assert programs.parse(json.loads(json.dumps(asdict(program)))) == program
 
 
-@pytest.mark.parametrize("content", [b"text", *map(lzma.compress, (b"[]", b'{"format": 0}', b'{"format": 1}'))], ids=range(4))
+@pytest.mark.parametrize("content", [b"text", *map(lzma.compress, (b"[]", b'{"format": 0}', b'{"format": 2}'))], ids=range(4))
 def test_an_unusable_recording_is_refused(content, tmp_path, capsys):
     (tmp_path / "file").write_bytes(content)
     with pytest.raises(SystemExit):
@@ -104,7 +104,7 @@ WRONG = replace(RIGHT, ledgers={"main": [["effect", 0, "charge 0"]]})
 
 
 def is_intended(release="0.7.0", scenario="locked_cart", old=WRONG, new=RIGHT):
-    return intended.find(Recording(release, "python", []), cases.Case(-1, 2, Program([]), scenario), old, new) is not None
+    return intended.find(Recording(release, "python", []), cases.Case(-1, Program([]), scenario), old, new) is not None
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,8 @@ def is_intended(release="0.7.0", scenario="locked_cart", old=WRONG, new=RIGHT):
         {"new": replace(RIGHT, statuses={"main": "paused"})},
     ],
 )
-def test_only_a_listed_correction_of_a_wrong_outcome_is_intended(change):
+def test_only_a_listed_correction_of_a_wrong_outcome_is_intended(change, monkeypatch):
+    monkeypatch.setattr(intended, "DIFFERENCES", [intended.Difference("restored data", "0.7.0", ("locked_cart",), "")])
     assert is_intended()
     assert not is_intended(**change)
 
@@ -139,5 +140,5 @@ def test_this_build_is_refused_as_the_previous_release(capsys):
 
 
 def test_the_sample_has_each_scenario():
-    recorded = {(case.scenario, case.edition) for case, _ in Recording.read(PREVIOUS / "python.json.xz").runs}
-    assert recorded >= {(case.scenario, case.edition) for case in cases.of_scenarios()}
+    recorded = {case.scenario for case, _ in Recording.read(PREVIOUS / "python.json.xz").runs}
+    assert recorded >= {case.scenario for case in cases.of_scenarios()}

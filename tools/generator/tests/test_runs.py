@@ -77,8 +77,8 @@ def test_an_attached_worker_that_acts_after_it_is_cut_off_is_transparent(capsys)
 
 # Each kind in `WIDE`, from `site-packages`. All of these seeds fail in release 0.5.0.
 @pytest.mark.slow
-def test_no_edit_of_an_installed_app_passes_in_silence_in_edition_3():
-    flags = ("--edits", "--edition", "3", "--hosting", "attached", "--on-change", "pause", "--build", "installed")
+def test_no_edit_of_an_installed_app_passes_in_silence():
+    flags = ("--edits", "--hosting", "attached", "--on-change", "pause", "--build", "installed")
     assert run("python", (18, 20, 22, 29, 35, 42, 47, 115), *flags, "--claim-timeout", "1h") == 0
 
 
@@ -102,7 +102,7 @@ def test_no_edit_gives_an_outcome_to_another_request(language, capsys, unavailab
 def test_stopped_workflows_clean_up_as_in_asyncio(language):
     # In Python, seed 74 has a block that raises long before a call beside it is abandoned. In TypeScript, 316 and 327 throw after a success.
     seeds = [*range(1, 41), *{"python": (74, 343, 713), "typescript": (120, 316, 327, 362)}.get(language, ())]
-    assert run(language, seeds, "--stops", "--edition", "3") == 0
+    assert run(language, seeds, "--stops") == 0
 
 
 @pytest.mark.parametrize("language", FAST_IN_PYTHON)

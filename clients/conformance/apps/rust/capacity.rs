@@ -9,8 +9,6 @@ use std::time::Duration;
 use rekindle_sdk::{App, Client, Context, Result, Workflow};
 use serde::{Deserialize, Serialize};
 
-use crate::edition::Tested;
-
 const JOB: Workflow<Job, bool> = Workflow::new("capacity.job");
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -23,7 +21,7 @@ struct Job {
 }
 
 pub(crate) fn app() -> App {
-    let app = App::without_protocol("capacity").tested_edition().compensation("undo", undo).register(JOB, job);
+    let app = App::without_protocol("capacity").compensation("undo", undo).register(JOB, job);
     app.workflow("parent", parent).workflow("late", late).workflow("saga", saga)
 }
 

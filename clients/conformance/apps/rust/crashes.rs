@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use rekindle_sdk::{App, Context, Message, Result, RoleSettings};
 
-use crate::edition::Tested;
-
 async fn lead(ctx: Context, items: Vec<String>) -> Result<Vec<Option<String>>> {
     Ok(ctx.family("member")?.dispatch(&items).await?.iter().map(Message::decode).collect::<Result<_, _>>()?)
 }
@@ -29,7 +27,6 @@ async fn member(ctx: Context, _: Vec<String>) -> Result {
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {
     App::new("crashes-rust", concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/apps/crashes.scr"))
-        .tested_edition()
         .role("main", lead)
         .role_with("member", member, RoleSettings::default().count(3))
         .run()

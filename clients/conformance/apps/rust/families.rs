@@ -6,7 +6,6 @@ use futures::TryStreamExt;
 use rekindle_sdk::{App, Context, Message, Result, RoleSettings};
 use serde_json::{Value, json};
 
-use crate::edition::Tested;
 use crate::job::Job;
 
 async fn lead(ctx: Context, job: Job) -> Result<Value> {
@@ -67,7 +66,6 @@ async fn sink(ctx: Context, job: Job) -> Result {
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {
     let app = App::new("families-rust", concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/apps/families.scr"))
-        .tested_edition()
         .role("main", lead)
         .role("sink", sink);
     app.role_with("member", member, RoleSettings::default().count(2)).external("person").run().await

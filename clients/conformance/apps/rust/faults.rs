@@ -6,7 +6,6 @@ use std::time::{Duration, SystemTime};
 use rekindle_sdk::{App, Context, Error, Result, Retry, RoleSettings, idempotency_key};
 use serde_json::{Value, json};
 
-use crate::edition::Tested;
 use crate::job::Job;
 
 /// The item whose step has a compensation without a name.
@@ -193,7 +192,6 @@ async fn book(ctx: Context, job: Job) -> Result {
 pub(crate) async fn main() -> ExitCode {
     let saves = || RoleSettings::default().checkpoint_every(1);
     App::new("faults-rust", concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/apps/faults.scr"))
-        .tested_edition()
         .max_restarts(3)
         .compensation("undo", undo)
         .role_with("main", lead, saves())

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use rekindle_sdk::{App, Context, Limit, Result};
 
-use crate::edition::Tested;
 use crate::job::Job;
 
 async fn charge(job: Job) -> Result {
@@ -35,7 +34,6 @@ async fn lead(ctx: Context, job: Job) -> Result {
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {
     let app = App::new("limits-rust", concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/apps/limits.scr"))
-        .tested_edition()
         .max_concurrent_per_key(1)
         .evict_after(Duration::from_millis(100))
         .limit("provider", Limit::default().rate(100, Duration::from_secs(1)).concurrent(1));

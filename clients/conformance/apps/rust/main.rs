@@ -4,7 +4,6 @@ mod capacity;
 mod client;
 mod crashes;
 mod doubts;
-mod edition;
 mod edits;
 mod families;
 mod faults;

@@ -8,8 +8,6 @@ use std::time::Duration;
 use rekindle_sdk::{App, Context, Error, ErrorKind, Result, idempotency_key};
 use serde::{Deserialize, Serialize};
 
-use crate::edition::Tested;
-
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -27,11 +25,8 @@ struct Order {
 type Receipt = (String, String);
 
 pub(crate) fn app() -> Result<App> {
-    let app = App::without_protocol("outages")
-        .tested_edition()
-        .workflow("order", order)
-        .step("find", find)
-        .compensation("refund", refund);
+    let app =
+        App::without_protocol("outages").workflow("order", order).step("find", find).compensation("refund", refund);
     let Ok(takeover) = std::env::var("TAKEOVER") else { return Ok(app) };
     Ok(app.takeover(humantime::parse_duration(&takeover)?))
 }

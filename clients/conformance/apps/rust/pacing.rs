@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime};
 
 use rekindle_sdk::{App, Context, Error, Result, Retry, idempotency_key};
 
-use crate::edition::Tested;
 use crate::job::Job;
 
 const LEAF: &str = "pacing-rust.leaf";
@@ -51,7 +50,6 @@ async fn plain(ctx: Context) -> Result<Vec<i32>> {
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {
     App::without_protocol("pacing-rust")
-        .tested_edition()
         .evict_after(Duration::from_millis(100))
         .inherit_priority(true)
         .workflow("throttled", throttled)

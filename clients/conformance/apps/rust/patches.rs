@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use rekindle_sdk::{App, Context, Result};
 
-use crate::edition::Tested;
-
 fn is_new() -> bool {
     std::env::var("RELEASE").is_ok_and(|release| release == "2")
 }
@@ -47,7 +45,6 @@ async fn lawyer(ctx: Context) -> Result {
 pub(crate) fn app() -> App {
     let name = if is_new() { "patches" } else { "unpatched" };
     let app = App::new("patches", format!("{}/../conformance/apps/{name}.scr", env!("CARGO_MANIFEST_DIR")));
-    let app =
-        app.tested_edition().evict_after(Duration::from_millis(50)).role("author", author).role("printer", printer);
+    let app = app.evict_after(Duration::from_millis(50)).role("author", author).role("printer", printer);
     if is_new() { app.role("lawyer", lawyer) } else { app }
 }

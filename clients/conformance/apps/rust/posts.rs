@@ -74,7 +74,6 @@ async fn export(ctx: Context, directory: PathBuf) -> Result<(u32, Value)> {
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {
     App::without_protocol("posts-rust")
-        .edition(3)
         .evict_after(Duration::from_millis(100))
         .workflow("pair", pair)
         .workflow("parent", parent)

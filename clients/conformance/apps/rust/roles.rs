@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use rekindle_sdk::{App, Context, Encode, Payload, Result, RoleSettings};
 
-use crate::edition::Tested;
 use crate::job::Job;
 use crate::{client, rust_only, scenarios};
 
@@ -17,7 +16,6 @@ pub(crate) async fn main() -> Result<ExitCode> {
         return client::check(directory).await.and(Ok(ExitCode::SUCCESS));
     }
     let app = App::new("scenarios-rust", concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/apps/scenarios.scr"))
-        .tested_edition()
         .evict_after(Duration::from_millis(100))
         .max_restarts(3)
         .role_with("main", play, RoleSettings::default().checkpoint_every(3))

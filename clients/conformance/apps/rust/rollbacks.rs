@@ -7,8 +7,6 @@ use std::process::ExitCode;
 use rekindle_sdk::{App, Context, OnOrphan, Result, RoleSettings, idempotency_key};
 use serde::Deserialize;
 
-use crate::edition::Tested;
-
 #[derive(Deserialize)]
 struct Job {
     directory: PathBuf,
@@ -61,7 +59,6 @@ async fn booker(ctx: Context, job: Job) -> Result {
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {
     App::new("rollbacks-rust", concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/apps/rollbacks.scr"))
-        .tested_edition()
         .on_orphan(OnOrphan::Report)
         .role_with("main", lead, RoleSettings::default().nondeterministic())
         .role("booker", booker)

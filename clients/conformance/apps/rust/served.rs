@@ -13,7 +13,6 @@ use rekindle_sdk::{App, CommandFailed, Context, Result, Retry, ServeOptions, Wor
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Builder;
 
-use crate::edition::Tested;
 use crate::{capacity, outages, patches};
 
 const GREET: Workflow<Person, String> = Workflow::new("rust.greet");
@@ -36,7 +35,6 @@ pub(crate) fn main() -> Result<ExitCode> {
     let mode = std::env::var("SERVED").unwrap_or_default();
     let mut runtime = if mode == "outages" { Builder::new_current_thread() } else { Builder::new_multi_thread() };
     let app = App::without_protocol("rust")
-        .tested_edition()
         .takeover(Duration::from_secs(600))
         .register(GREET, greet)
         .register(PAY, pay)

@@ -1,4 +1,4 @@
-//! Stops and dropped futures in edition 3. ../../README.md describes the scenarios.
+//! Stops and dropped futures. ../../README.md describes the scenarios.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,15 +14,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {
     let play = App::without_protocol("play").role_with("play", play, RoleSettings::default().checkpoint_every(1));
-    let app = match std::env::var("STOPS_EDITION").ok().and_then(|edition| edition.parse::<u32>().ok()) {
-        Some(edition) => {
-            let app = App::without_protocol("editions-rust").edition(edition);
-            app.environment("STOPS_EDITION", &edition.to_string()).workflow("rounds", rounds)
-        }
-        None => App::without_protocol("stops-rust").edition(3),
-    };
-    let app = app.evict_after(Duration::ZERO);
-    app.compensation_with("release", release).add_workflow(play).run().await
+    let app = App::without_protocol("stops-rust").evict_after(Duration::ZERO);
+    app.compensation_with("release", release).add_workflow(play).workflow("rounds", rounds).run().await
 }
 
 type Seat = (Job, String);

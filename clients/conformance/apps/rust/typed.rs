@@ -11,7 +11,6 @@ use self::approval::{Archive, Clerk, archive, clerk};
 use self::metering::{Meter, Sensor, meter, sensor};
 use self::poll::{Chair, Voter, chair, voter};
 use self::release::{Author, Lawyer, Printer, author, lawyer, printer};
-use crate::edition::Tested;
 use crate::job::Job;
 
 protocol!(mod metering = "../conformance/apps/rust/typed.scr", global = Meter);
@@ -166,7 +165,6 @@ async fn printer(_: Context, start: printer::Start) -> Result<End> {
 pub(crate) async fn main() -> ExitCode {
     let settings = RoleSettings::default;
     App::without_protocol("typed-rust")
-        .tested_edition()
         .add_workflow(metering::app("meter").play(sensor).play_with(meter, settings().checkpoint_every(1)))
         .add_workflow(approval::app("approval").play(clerk).play_with(archive, settings().own_process()))
         .add_workflow(poll::app("poll").play(chair).play_with(voter, settings().count(1)))

@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use rekindle_sdk::{App, Context, Result, RoleSettings, Web};
 
-use crate::edition::Tested;
 use crate::{doubts, edits, keys, ledger};
 
 #[tokio::main]
 pub(crate) async fn main() -> ExitCode {
     let app = App::without_protocol("workflows-rust")
-        .tested_edition()
         .evict_after(Duration::from_millis(100))
         .workflow("double", |_: Context, number: i64| async move { Ok(2 * number) })
         .workflow("refund", refund)

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value, json};
 
-use super::{App, sources};
+use super::{App, OnOrphan, sources};
 use crate::error::Error;
 
 type Keys = Map<String, Value>;
@@ -88,6 +88,9 @@ impl App {
             Ok(keys)
         };
         let mut keys = keys_of(self)?;
+        // The workflows inherit these.
+        keys.entry("on_orphan").or_insert_with(|| json!(OnOrphan::default()));
+        keys.entry("commit").or_insert_with(|| json!("pipelined"));
         for workflow in &self.workflows {
             keys.entry("workflows").or_insert(Value::Null)[&workflow.name] = keys_of(workflow)?.into();
         }

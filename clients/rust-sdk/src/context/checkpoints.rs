@@ -38,7 +38,7 @@ impl Context {
 
     /// Marks the head of a loop, and saves `state` if a checkpoint is due and no other call is pending.
     ///
-    /// In edition 3, it first compensates the steps that have succeeded after their futures were dropped.
+    /// It first compensates the steps that have succeeded after their futures were dropped.
     ///
     /// A role that resumes here starts from its first line with [`restored`](Self::restored) set, and must reach this
     /// call without repeating earlier steps or messages.

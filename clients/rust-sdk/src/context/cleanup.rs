@@ -9,8 +9,8 @@ use super::Context;
 use crate::instance::{Dropped, Instance, stop};
 
 impl Context {
-    /// Awaits `work`, whose calls run with all their retries although the session is stopping. In edition 3, every other call then
-    /// fails with [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled). Below edition 3, a stop still ends the calls that are open.
+    /// Awaits `work`, whose calls run with all their retries although the session is stopping. Every other call then
+    /// fails with [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled).
     ///
     /// ```
     /// # use rekindle_sdk::{Context, Result};

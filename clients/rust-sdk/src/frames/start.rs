@@ -46,7 +46,7 @@ impl Start {
         self.ledger.as_ref()?.matching.as_ref()
     }
 
-    /// Whether the agent supports edition 3, and accepts `abandon`. True from feature level 9 on.
+    /// Whether the agent supports the current rules, and accepts `abandon`. True from feature level 9 on.
     pub(crate) fn has_stops(&self) -> bool {
         self.ledger.as_ref().is_some_and(|ledger| ledger.stops)
     }

@@ -41,13 +41,9 @@ pub(super) async fn live(
         return run_step(&instance, plan).await.map_err(|error| summary(&error));
     }
     instance.state().choices.are_guarded = role.is_nondeterministic && instance.start.ledger.is_some();
-    instance.state().app_rules = role.rules;
     instance.state().requests.pauses_on_change = role.pauses_on_change;
     let has_matching = instance.start.matching().is_some();
     instance.state().setup.is_enabled = has_matching && !role.may_diverge && !instance.start.stopping;
-    if role.pauses_on_change && !has_matching {
-        instance.log("warning", "`OnChange::Pause` has no effect below feature level 8; upgrade all nodes and agents");
-    }
     instance.state().requests.child_priority = instance.start.priority().filter(|_| role.inherits_priority);
     if role.inherits_priority && instance.start.priority().is_none() {
         instance
@@ -134,14 +130,14 @@ async fn end_calls(instance: &Instance, error: Option<&BoxError>) {
 async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, past: Past) -> Result<Payload> {
     let start = &instance.start;
     let is_first_run = start.incarnation == 1 && start.replay == 0 && past.checkpoint.is_none();
-    let never_starts = role.rules.skips_stopped_start && start.has_stops() && start.stopping && is_first_run;
+    let never_starts = start.has_stops() && start.stopping && is_first_run;
     let checkpoint = past.checkpoint.map(|payload| checkpoint::decode(payload, &instance.registry)).transpose()?;
     let restored = checkpoint.and_then(|mut checkpoint| {
         // `dispatch` saves no state of the role unless it is given one.
         let has_state = checkpoint.position.dispatching.is_none() || !checkpoint.state.content_type.is_empty();
         let mut state = instance.state();
         state.now_ms = state.now_ms.min(checkpoint.position.now_ms.unwrap_or(u64::MAX));
-        if role.rules.keeps_patch_answers && !checkpoint.position.is_of_this_build() {
+        if crate::edition::writes_current_format() && !checkpoint.position.is_of_this_build() {
             patches::note_other_code(&mut state.memos);
         }
         state.decodings.is_rebuilt = Some(checkpoint.position.adapt_to_build());

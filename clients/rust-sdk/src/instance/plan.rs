@@ -40,7 +40,7 @@ pub(crate) struct Options {
     pub(crate) cancel_grace: Option<Duration>,
     pub(crate) idempotent: bool,
     pub(crate) hedge: bool,
-    /// It belongs to a cleanup in edition 3, so a stop leaves it alone.
+    /// It belongs to a cleanup, so a stop leaves it alone.
     pub(crate) is_protected: bool,
     /// Describes the arguments, for the timeline.
     pub(crate) preview: Option<String>,

@@ -1,4 +1,4 @@
-//! The stop of a role in edition 3. It lasts: only the calls inside [`Context::cleanup`](crate::Context::cleanup) still run.
+//! The stop of a role. It lasts: only the calls inside [`Context::cleanup`](crate::Context::cleanup) still run.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ pub(crate) fn as_cleanup<T>(poll: impl FnOnce() -> T) -> T {
 pub(crate) struct Abandonment<'a> {
     /// `None` if the agent is not told.
     pub(crate) port: Option<&'a Port>,
-    /// The rules of edition 3 apply.
+    /// False in a journal of edition 1 or 2.
     pub(crate) settles: bool,
     pub(crate) is_stopped: bool,
     /// Something other than an answer has woken the role.

@@ -1,24 +1,22 @@
-//! Decides which rules a role follows. One that has begun under an earlier edition changes at its next checkpoint.
+//! Decides which rules a role follows. One whose journal has begun without the memo keeps the earlier rules until its next checkpoint.
 
 use super::{Instance, State};
-use crate::edition::Rules;
+use crate::edition::{self, Rules};
 
 /// The agent reads it too. Its value is the number of the role's earlier calls of `checkpoint`.
 const MEMO: &str = "edition/3";
 
 /// Is called when the role starts, and at each call of `checkpoint`.
 pub(crate) fn follow(instance: &Instance, state: &mut State) {
-    if state.rules == Rules::CURRENT {
+    if state.rules == Rules::CURRENT || !instance.start.has_stops() {
         return;
     }
-    let (is_wanted, calls) = (state.app_rules == Rules::CURRENT, state.requests.progress.checkpoint_calls());
-    if is_wanted && !instance.start.has_stops() {
-        instance.warn_once(state, "`edition(3)` acts as edition 2 until all nodes and agents are upgraded");
-    } else if is_wanted && may_change(instance, state) {
+    let calls = state.requests.progress.checkpoint_calls();
+    if edition::writes_current_format() && may_change(instance, state) {
         state.memos.put(MEMO, calls.to_string(), true);
     }
     let since = state.memos.get(MEMO).and_then(|since| since.parse::<u64>().ok());
-    if instance.start.has_stops() && since.is_some_and(|since| calls >= since) {
+    if since.is_some_and(|since| calls >= since) {
         state.rules = Rules::CURRENT;
     }
 }

@@ -79,7 +79,7 @@ impl Link {
     async fn connect(&mut self, address: &String) -> Result<Admission, Close> {
         let settings = &self.registration.router().settings;
         let mut attach = self.registration.attach_frame(&self.agent, self.worker.options.max_steps);
-        attach["editions"] = serde_json::json!(self.worker.program.editions);
+        attach["editions"] = serde_json::json!(crate::edition::registered());
         let mut routes: Vec<_> = std::iter::once(address).chain(&settings.addresses).collect();
         routes.sort_by_key(|route| Some(*route) != self.last_route.as_ref());
         let mut failures = Vec::new();

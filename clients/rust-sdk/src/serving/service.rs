@@ -13,7 +13,6 @@ use super::worker::Worker;
 use crate::app::App;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
-use crate::logging;
 
 impl App {
     /// Runs the app's sessions on the current Tokio runtime, until [`Serving::shutdown`].
@@ -97,9 +96,6 @@ impl Starting {
         app.check_environment()?;
         let revision = app.revision(options.served_roles())?;
         let runtime = Handle::try_current().map_err(|error| Error::new(ErrorKind::Usage, error))?;
-        if let Some(warning) = app.edition_warning() {
-            logging::warn(warning);
-        }
         let worker = Arc::new(Worker::new(app.into_program(), options, runtime));
         let (report, started) = oneshot::channel();
         let (alive, ended) = watch::channel(());

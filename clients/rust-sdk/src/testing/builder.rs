@@ -172,7 +172,7 @@ impl<O: Decode> Test<O> {
         self
     }
 
-    /// Whether a test without crashes replays each role at its waits and before it returns. Default: only in edition 3.
+    /// Whether a test without crashes replays each role at its waits and before it returns. Default: yes.
     pub fn replay(mut self, is_on: bool) -> Self {
         self.options.replay = Some(is_on);
         self

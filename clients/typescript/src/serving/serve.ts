@@ -6,7 +6,6 @@ import { App } from "../app.js";
 import { Client, type ClientOptions } from "../client/client.js";
 import { resolveSettings } from "../client/settings.js";
 import { milliseconds } from "../durations.js";
-import { warnOfEdition } from "../edition-warning.js";
 import { UsageError } from "../errors.js";
 import { Places } from "../worker/transport/places.js";
 import { joinEmbedded } from "./embedded.js";
@@ -89,7 +88,6 @@ export async function serve(app: App, options: ServeOptions = {}, supervise?: (s
   const places = maxSteps === undefined ? undefined : new Places(maxSteps);
   const graceMs = milliseconds(grace);
   const request = { ...describe(app, version || "default", roles), run };
-  warnOfEdition(app);
   const embedded = endpoints === undefined && !process.env["REKINDLE_ENDPOINTS"] ? await joinEmbedded(options) : undefined;
   const access = { timeout, ...(embedded?.access ?? { endpoints, token, tokenFile, secretFile, tlsDir }) };
   let service: Service | undefined;

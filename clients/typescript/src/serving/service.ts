@@ -9,6 +9,7 @@ import { Router } from "../client/router.js";
 import type { RequestOf } from "../client/schema.js";
 import type { Settings } from "../client/settings.js";
 import { after } from "../durations.js";
+import { journalEdition } from "../editions.js";
 import { Forbidden, InvalidRequest, Unauthenticated, Unavailable } from "../errors.js";
 import { containRejections } from "../worker/rejections.js";
 import type { Environment } from "../worker/steps/environment.js";
@@ -213,7 +214,7 @@ export class Service {
       app: this.app.name,
       version: this.request.version,
       roles: this.request.roles,
-      editions: { "": this.app.edition ?? 1 },
+      editions: { "": journalEdition() },
       registration: this.#registration,
       name: `${hostname()}:${process.pid}`,
       process: this.#attempts.process,

@@ -72,7 +72,7 @@ export interface TestOptions {
   cancel?: "everywhere";
   /** Gets the outcome of the first run, of each with other choices and of each cancelled one, before the next begins. It may be async. */
   check?: (outcome: Outcome) => unknown;
-  /** Whether a test without crashes replays each role at its waits and before it returns. Default: only in edition 3. */
+  /** Whether a test without crashes replays each role at its waits and before it returns. Default: true. */
   replay?: boolean;
   /** The session's id. Default: "test". */
   id?: string;

@@ -20,7 +20,7 @@ export class Abandonment {
     private readonly steps: ReadonlyMap<number, Step>,
   ) {}
 
-  /** Without it, as below edition 3, the agent only lists a success. */
+  /** Without it, as in an old journal, the agent only lists a success. */
   get #graceMs(): number | undefined {
     return this.instance.edition.rules.settlesCalls ? this.instance.app.cancelGraceMs : undefined;
   }

@@ -5,7 +5,7 @@ import { NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
 import { lostClass } from "../codecs/failures.js";
 import * as plain from "../codecs/plain.js";
 import { summary, traceback } from "../describe.js";
-import { rulesOf } from "../editions.js";
+import { writesCurrentFormat } from "../editions.js";
 import { AppError, ReplayDiffers, TerminalError } from "../errors.js";
 import type { Current } from "../hooks.js";
 import { openTelemetry } from "../tracing.js";
@@ -78,7 +78,7 @@ export class Instance implements Caller {
   #observation: Observation | undefined;
   readonly #steps = new Map<number, Step>();
   readonly #abandonment = new Abandonment(this, this.#steps);
-  /** The agent has sent `cancel`, which ends all requests. In edition 3, that follows `stop` and the role's cleanup. */
+  /** The agent has sent `cancel`, which ends all requests. That follows `stop` and the role's cleanup. */
   #isCancelled = false;
   /** The role is on its way back to the function that an earlier instance has begun. */
   #isResuming = false;
@@ -105,10 +105,10 @@ export class Instance implements Caller {
     this.outbox = new Outbox(this.link, onActivity);
     const role = this.app.roles.get(declaredName(start.role));
     this.memos = new Memos(this.link, start.ledger?.matching, (problem) => this.#stopReplay(problem));
-    this.edition = new Edition(rulesOf(this.app.edition), start, this.memos, this.link);
+    this.edition = new Edition(start, this.memos);
     this.backlog = new Backlog(start.ledger?.matching?.recorded);
     const code = `${start.ledger?.matching?.build ?? ""}/${this.environment.code ?? ""}`;
-    this.patches = new Patches(this.memos, this.edition.ofApp.keepsPatchAnswers ? code : undefined);
+    this.patches = new Patches(this.memos, writesCurrentFormat() ? code : undefined);
     this.setup = new Setup(this.memos, this.link, this.memos.isSupported && !role?.mayDiverge && !start.stopping);
     this.decodings = new Decodings(this.memos, this.backlog, this.link);
     this.signatures = new Signatures(start, this.app.pausesOnChange, this.decodings, this.environment.state);
@@ -163,9 +163,6 @@ export class Instance implements Caller {
     this.#seen = (checkpoint === undefined ? 1 : 2) + adopted.length;
     const { code } = this.environment;
     if (this.memos.isSupported && code !== undefined) this.link.write({ type: "memo", key: "code", value: code });
-    if (!this.memos.isSupported && this.app.pausesOnChange) {
-      this.link.warnOnce('`onChange: "pause"` has no effect below feature level 8; upgrade all nodes and agents');
-    }
     this.gate.beginTurn();
     scope
       .run({ instance: this }, () => this.#live(this.#callRole(input, checkpoint, adopted)))
@@ -374,7 +371,7 @@ export class Instance implements Caller {
     this.checkpoints.followEdition();
     const settle = this.start.ledger?.settle;
     const isFirstRun = this.start.incarnation === 1 && !hasRun;
-    const neverStarts = this.edition.ofApp.skipsStoppedStart && this.start.stopping && isFirstRun;
+    const neverStarts = this.start.stopping && isFirstRun;
     if ((neverStarts || this.start.undo === "only") && settle === undefined) return NO_VALUE;
     this.#isResuming = !isFirstRun && settle === undefined;
     // What the load starts belongs to the process, not to this instance.

@@ -4,6 +4,7 @@ import { Socket } from "node:net";
 import { format } from "node:util";
 
 import type { App } from "../app.js";
+import { journalEdition } from "../editions.js";
 import { UsageError } from "../errors.js";
 import { Host } from "./host.js";
 import { containRejections } from "./rejections.js";
@@ -33,7 +34,7 @@ export async function serve(app: App): Promise<void> {
   readFrames(socket, (id, header, payload) => host.receive(id, header, payload));
   routeConsole();
   containRejections();
-  host.write(0n, { type: "hello", protocol: 2, editions: { "": app.edition ?? 1 } });
+  host.write(0n, { type: "hello", protocol: 2, editions: { "": journalEdition() } });
   startWatchdog();
 }
 

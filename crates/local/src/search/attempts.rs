@@ -45,7 +45,6 @@ pub(super) struct Attempts {
     running: Vec<Attempt>,
     completions: usize,
     released: BTreeMap<Identity, Completion>,
-    /// Only those of edition 3.
     abandoned: BTreeMap<Identity, Abandonment>,
     delays: BTreeMap<Identity, Delay>,
     /// The last one of each attempt.

@@ -88,7 +88,7 @@ pub(super) struct Options {
     pub(super) cancel: bool,
     /// The most points per family, for crashes and for cancellations.
     pub(super) max_crashes: usize,
-    /// Whether the first run replays a role at its waits and before it returns. Default: only in edition 3.
+    /// Whether the first run replays a role at its waits and before it returns. Default: yes, unless its SDK writes an old journal.
     pub(super) replay: Option<bool>,
     /// The test understands [`Directive::Outcome`].
     #[serde(default)]

@@ -18,8 +18,6 @@ PROCESS = f"{os.environ['REKINDLE_JEPSEN_HOST']}/{secrets.token_hex(4)}"
 
 app = rekindle.App(
     "attached",
-    # The checker needs the pauses and the pipelined commits that edition 1 lacks by default.
-    edition=2 if os.environ.get("TEST_EDITION") in ("1", "2") else 3,
     takeover=os.environ["REKINDLE_JEPSEN_TAKEOVER"],
     max_restarts=1000,
     keep="36500d",

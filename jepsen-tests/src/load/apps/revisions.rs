@@ -38,13 +38,6 @@ const CLAIM_TIMEOUT_MS: u64 = 500;
 /// The retention time of finished sessions. It is longer than any run, including its clock jumps.
 const KEEP_MS: u64 = 100 * 365 * 24 * 3_600_000;
 
-const EDITION_VARIABLE: &str = "TEST_EDITION";
-
-/// The edition of the apps, unless it is the newest.
-pub(super) fn edition() -> Option<String> {
-    std::env::var(EDITION_VARIABLE).ok().filter(|number| !number.is_empty())
-}
-
 /// The input of an order. A receipt's input is a pair of this value and the round.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Input {
@@ -149,9 +142,6 @@ impl Workers {
             "evict_after_ms": EVICT_AFTER_MS,
             "keep_ms": KEEP_MS,
         });
-        if let (Workers::Processes { .. }, Some(number)) = (self, edition()) {
-            manifest["environment"] = json!({ EDITION_VARIABLE: number });
-        }
         if revision.varies {
             manifest["claim_timeout_ms"] = CLAIM_TIMEOUT_MS.into();
             manifest["on_orphan"] = json!(if revision.is_spread { "pause" } else { "report" });

@@ -1,4 +1,4 @@
-"""The edition of the comparison's apps. `alternate.py` also runs them on earlier releases."""
+"""Lets `alternate.py` run the comparison's apps by the same rules on earlier releases."""
 
 from typing import Any
 
@@ -6,5 +6,5 @@ import rekindle
 
 _RELEASE = tuple(map(int, getattr(rekindle, "__version__", "0.0").split(".")[:2]))
 
-NEWEST: dict[str, Any] = {"edition": 3} if _RELEASE >= (0, 6) else {"edition": 2} if _RELEASE == (0, 5) else {}
-"""The options of `App` that select the newest edition of the imported SDK."""
+NEWEST: dict[str, Any] = {"edition": 3} if (0, 6) <= _RELEASE < (0, 9) else {"edition": 2} if _RELEASE == (0, 5) else {}
+"""The options of `App` that select the newest rules of an SDK that has editions."""

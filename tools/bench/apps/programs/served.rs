@@ -44,5 +44,5 @@ async fn count(ctx: Context, job: Job) -> Result<u64> {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    App::without_protocol("served-rust").edition(3).workflow("fulfil", fulfil).workflow("count", count).run().await
+    App::without_protocol("served-rust").workflow("fulfil", fulfil).workflow("count", count).run().await
 }

@@ -4,7 +4,7 @@ import os
 
 import rekindle
 
-app = rekindle.App("subscription", edition=2, evict_after=0.05)
+app = rekindle.App("subscription", evict_after=0.05)
 
 
 @rekindle.step(idempotent=True)

@@ -1,4 +1,4 @@
-//! The workloads as applications of edition 3, in which each role has a process of its own.
+//! The workloads as applications, in which each role has a process of its own.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -105,7 +105,7 @@ pub(crate) fn host(roles: &[String], has_steps: bool) -> Result<ExitCode> {
     let declare = |app: App, name: &String| {
         app.role_with(name, move |ctx: Context, plan: PathBuf| role(ctx, plan, has_steps), settings())
     };
-    let app = roles.iter().fold(App::new("work", PROTOCOL_FILE).edition(3), declare);
+    let app = roles.iter().fold(App::new("work", PROTOCOL_FILE), declare);
     block_on_one_thread(async { Ok(app.work().await) })
 }
 

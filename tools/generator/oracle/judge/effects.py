@@ -25,8 +25,8 @@ def check_keys(case: Case) -> None:
         action = case.actions[receipt.id]
         if action.kind != "read":
             case.require(receipt.key not in used, _key_rule(action), f"{receipt} has the key of another request or session")
-            # In edition 3, a rewind that names a step without a success runs it again under its key.
-            is_retried = case.plan.edition >= 3 and case.is_named(receipt, case.evidence.rewound)
+            # A rewind that names a step without a success runs it again under its key.
+            is_retried = case.is_named(receipt, case.evidence.rewound)
             is_allowed = action.recovery == "idempotent" or len(events) <= (1 + is_retried) * (1 + _requested_retries(action))
             case.require(is_allowed, "twice", f"{receipt} ran {len(events)} times")
             used.add(receipt.key)
@@ -138,15 +138,13 @@ def _is_result(case: Case, call: Action, effect: Receipt) -> bool:
 def _lacks_cleanup(case: Case, effect: Receipt) -> bool:
     """Whether the effect is in a `try` block whose cleanup a cancellation has skipped.
 
-    From edition 3 on, the cleanup's step must reach the provider or get its outcome. Older ones promise only to enter `finally`.
+    The cleanup's step must reach the provider or get its outcome.
     """
     blocks = [it for it in case.plan.actions() if it.kind == "try" and any(str(op.id) == effect.id for op in it.branches[0])]
     around = {block.id for block in blocks}
     events = [it for it in case.evidence.of("try", "finally") if it.id in around]
     entry = max((it.at for it in events if it.event == "try" and it < case.own[effect][0]), default=0)
-    cleanups = [it for it in events if it.event == "finally"]
-    if case.plan.edition >= 3:
-        steps = {step.id for block in blocks for step in block.branches[1]}
-        cleanups = [it for it in case.evidence.of("effect", "trouble", "seen", *FAILURES) if it.id in steps]
+    steps = {step.id for block in blocks for step in block.branches[1]}
+    cleanups = [it for it in case.evidence.of("effect", "trouble", "seen", *FAILURES) if it.id in steps]
     is_cleaned = any(it.at > entry for it in cleanups)
     return case.evidence.status == "cancelled" and bool(events) and not is_cleaned

@@ -118,7 +118,6 @@ class Plan:
         response: What the operator does about a discrepancy. With "repair", they undo the call as the hint suggests,
             and resume. With "tell", they also pass that on to `resume`.
         seed: For the client's further choices.
-        edition: That of the app.
         repaired: The id of the step that gets a result in a rewind, or whose failure pauses the session. It has its own name.
     """
 
@@ -130,7 +129,6 @@ class Plan:
     trigger: str = ""
     response: Literal["resume", "repair", "tell", "cancel"] = "resume"
     seed: int = 0
-    edition: int = 1
     repaired: int = 0
 
     @property

@@ -1,4 +1,4 @@
-"""Turns an outline into a plan in which an operator repairs one step. Only the Python interpreter runs these, in edition 3."""
+"""Turns an outline into a plan in which an operator repairs one step. Only the Python interpreter runs these."""
 
 from __future__ import annotations
 

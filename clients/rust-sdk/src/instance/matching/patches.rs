@@ -62,7 +62,7 @@ impl Patches {
         let there = self.refusals.remove(name).filter(|there| *there != here)?;
         Some(format!(
             "the patch `{name}` was false at {there}, and is true at {here}, so the role mixes old and new code; ask once and keep \
-             the answer, or use `edition(3)`"
+             the answer"
         ))
     }
 

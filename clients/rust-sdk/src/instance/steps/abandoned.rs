@@ -1,4 +1,4 @@
-//! The steps of edition 3 whose callers have stopped waiting, until they are claimed, compensated or left listed.
+//! The steps whose callers have stopped waiting, until they are claimed, compensated or left listed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -43,7 +43,7 @@ async fn a_large_fan_out_reaches_its_cleanup_after_a_stop() {
         ctx.cleanup(ctx.step("unlock", async || Ok(()))).await?;
         Ok(stopped?)
     };
-    let app = App::without_protocol("app").edition(3).workflow("main", role);
+    let app = App::without_protocol("app").workflow("main", role);
     let (sender, unlocks) = mpsc::channel();
     let test = Test::<()>::new(app, Workflow::new("app.main"), &()).cancel_after(Duration::from_secs(1));
     let outcome = test.mock("unlock", move |()| std::future::ready(sender.send(()).map_err(Into::into))).run().await;
@@ -58,7 +58,7 @@ async fn a_loop_that_keeps_asking_after_a_stop_is_ended() {
             drop(ctx.sleep(Duration::from_secs(3_600)).await);
         }
     };
-    let app = App::without_protocol("app").edition(3).workflow("main", role);
+    let app = App::without_protocol("app").workflow("main", role);
     let test = Test::<()>::new(app, Workflow::new("app.main"), &()).cancel_after(Duration::from_secs(1));
     assert_fails(test.run().await, ErrorKind::Cancelled, "cancel_after");
 }

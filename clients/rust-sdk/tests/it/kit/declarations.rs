@@ -54,7 +54,7 @@ async fn trip(ctx: Context, is_refused: bool) -> anyhow::Result<u32> {
 
 fn trips(declare: impl FnOnce(App) -> App, is_refused: bool) -> Test<u32> {
     let trip = App::without_protocol("trip").role_with("trip", trip, RoleSettings::default().checkpoint_every(1));
-    let app = App::without_protocol("trips").edition(3).max_restarts(1).add_workflow(trip);
+    let app = App::without_protocol("trips").max_restarts(1).add_workflow(trip);
     Test::new(declare(app), Workflow::new("trips.trip"), &is_refused)
 }
 
@@ -144,5 +144,18 @@ async fn a_tokio_timeout_around_a_wait_gives_a_warning_before_it_expires() -> Re
     });
     let warnings = test.simulate().await?.warnings;
     assert!(!warnings.is_empty() && warnings.iter().all(|it| it.contains("never fires")), "{warnings:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_old_edition_is_refused_with_the_upgrade_guide() -> Result {
+    let run = |edition: u32| {
+        let app = App::without_protocol("app").edition(edition).workflow("main", async |_: Context| Ok(1_u32));
+        Test::new(app, Workflow::<(), u32>::new("app.main"), &()).run()
+    };
+    assert_eq!(run(3).await?, 1);
+    for edition in [1, 2] {
+        super::assert_fails(run(edition).await, ErrorKind::InvalidApp, "docs/guides/operating/upgrades.md");
+    }
     Ok(())
 }

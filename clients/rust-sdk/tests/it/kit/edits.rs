@@ -1,4 +1,4 @@
-//! Patches, waits and timers in edition 3. A role's second incarnation stands for edited code.
+//! Patches, waits and timers. A role's second incarnation stands for edited code.
 
 use std::time::Duration;
 
@@ -10,22 +10,21 @@ use super::assert_fails;
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The kit replays the role at its first wait.
-fn edited<O: rekindle_sdk::Decode>(edition: u32, function: impl RoleFn<()>) -> Test<O> {
-    let app = App::without_protocol("app").edition(edition).max_restarts(1).workflow("main", function);
+fn edited<O: rekindle_sdk::Decode>(function: impl RoleFn<()>) -> Test<O> {
+    let app = App::without_protocol("app").max_restarts(1).workflow("main", function);
     Test::new(app, Workflow::new("app.main"), &()).replay(true)
 }
 
-async fn asks_twice(ctx: Context) -> Result<[bool; 3]> {
+async fn asks_twice(ctx: Context) -> Result<[bool; 4]> {
     let before = ctx.incarnation() > 1 && ctx.patched("fee")?;
     ctx.sleep(HOUR).await?;
-    Ok([before, ctx.patched("fee")?, ctx.patched_each("fee")?])
+    Ok([before, ctx.patched("fee")?, ctx.patched_each("fee")?, ctx.patched("fee")?])
 }
 
 #[tokio::test]
 async fn a_patch_keeps_an_answer_of_false_unless_it_is_asked_each_time() -> Result {
-    assert_eq!(edited::<[bool; 3]>(3, asks_twice).run().await?, [false, false, true]);
-    let report = edited::<[bool; 3]>(2, asks_twice).simulate().await?;
-    assert_eq!(report.result, [false, true, true]);
+    let report = edited::<[bool; 4]>(asks_twice).simulate().await?;
+    assert_eq!(report.result, [false, false, true, true]);
     assert!(report.warnings.iter().any(|it| it.contains("mixes old and new code")), "{:?}", report.warnings);
     Ok(())
 }
@@ -41,7 +40,7 @@ async fn edited_code_must_return_to_an_open_wait_or_timer() {
             }
             Ok(ctx.step("pay", async || Ok(())).await?)
         };
-        assert_fails(edited::<()>(3, role).run().await, ErrorKind::Nondeterminism, name);
+        assert_fails(edited::<()>(role).run().await, ErrorKind::Nondeterminism, name);
     }
 }
 
@@ -53,6 +52,6 @@ async fn edited_code_need_not_return_to_a_dropped_timer() -> Result {
         ctx.signal("go").receive_within::<()>(HOUR).await?;
         Ok(ctx.step("pay", move || async move { Ok(cents) }).await?)
     };
-    assert_eq!(edited::<u32>(3, role).run().await?, 5);
+    assert_eq!(edited::<u32>(role).run().await?, 5);
     Ok(())
 }

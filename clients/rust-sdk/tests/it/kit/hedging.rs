@@ -29,20 +29,19 @@ async fn role(ctx: Context, case: String) -> Result<String> {
 
 #[tokio::test]
 async fn hedging_is_refused_where_it_cannot_apply() -> Result {
-    let run = |edition: u32, case: &str| {
-        let app = App::without_protocol("app").edition(edition).add_step(RENDER).workflow("main", role);
+    let run = |case: &str| {
+        let app = App::without_protocol("app").add_step(RENDER).workflow("main", role);
         Test::new(app, Workflow::<String, String>::new("app.main"), &String::from(case)).run()
     };
-    assert_eq!(run(3, "allowed").await?, "");
-    for (edition, case, reason) in [
-        (3, "unsafe", "`idempotent`"),
-        (3, "readonly", "read-only"),
-        (3, "compensation", "compensation"),
-        (3, "limit", "`limit`"),
-        (3, "timeout", "its timeout"),
-        (2, "allowed", "edition 3"),
+    assert_eq!(run("allowed").await?, "");
+    for (case, reason) in [
+        ("unsafe", "`idempotent`"),
+        ("readonly", "read-only"),
+        ("compensation", "compensation"),
+        ("limit", "`limit`"),
+        ("timeout", "its timeout"),
     ] {
-        let text = run(edition, case).await?;
+        let text = run(case).await?;
         assert!(text.contains("step `render` cannot be hedged") && text.contains(reason), "{case}: {text}");
     }
     Ok(())

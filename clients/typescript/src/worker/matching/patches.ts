@@ -19,7 +19,7 @@ export class Patches {
   #calls = 0;
   readonly #occurrences = new Map<string, number>();
 
-  /** @param code Identifies the app's code, from edition 3 on. */
+  /** @param code Identifies the app's code. The checkpoints of an old journal lack it. */
   constructor(
     private readonly memos: Memos,
     private readonly code: string | undefined,

@@ -45,7 +45,7 @@ export class Signatures {
     return this.isEnabled ? this.sign(list, [], true).signature : undefined;
   }
 
-  /** From edition 3 on, every wait and timer has a signature, so that edited code has to return to it. */
+  /** Every wait and timer has a signature, so that edited code has to return to it. */
   ofWait(about: Signature | undefined, ms: number | undefined, date?: Date): Signature | undefined {
     if (!this.isEnabled) return undefined;
     const signature = about ?? { version: VERSION, arguments: [], ...(this.pauses && { pauses: true }) };

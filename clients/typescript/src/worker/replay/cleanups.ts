@@ -44,7 +44,7 @@ export class Cleanups {
     return this.#isExclusive;
   }
 
-  /** The error with which a stop of edition 3 refuses a call of the current code. */
+  /** The error with which a stop refuses a call of the current code. */
   get refusal(): CancelledError | undefined {
     return this.edition.rules.settlesCalls && !this.gate.isProtected ? this.gate.cancellation : undefined;
   }

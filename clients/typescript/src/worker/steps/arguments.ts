@@ -1,5 +1,5 @@
 /**
- * In edition 3, a compensation gets the arguments that its step was called with.
+ * A compensation gets the arguments that its step was called with.
  *
  * They follow the result in the step's outcome, so they reach every instance that compensates it, whatever its code.
  */

@@ -50,7 +50,7 @@ export interface StepOwner extends Recorder, Ambient {
 
 export class RunningAttempt implements Running {
   readonly controller = new AbortController();
-  /** In edition 3: a stop or the role's failure has abandoned its step. */
+  /** A stop or the role's failure has abandoned its step. */
   isUnwanted = false;
   /** Its code has learned that from `stepCancelled`, so its result may be partial. */
   knowsStop = false;

@@ -18,7 +18,7 @@ export interface StepPlan {
   readonly idempotent?: boolean;
   readonly unknown?: StepFunction<unknown>;
   readonly compensate?: Compensate<never>;
-  /** In edition 3, the encoded arguments for `compensate`. */
+  /** The encoded arguments for `compensate`. */
   readonly recorded?: Buffer;
   /** Describes what the function works on, for the timeline. */
   readonly arguments?: string;

@@ -112,7 +112,7 @@ export class Step {
     if (graceMs !== undefined) this.interruptAfter(isRead ? 0 : graceMs);
   }
 
-  /** Lets `stepCancelled` return true, in edition 3. */
+  /** Lets `stepCancelled` return true. */
   noteStopping(): void {
     this.#isUnwanted = true;
     if (this.#running !== undefined) this.#running.isUnwanted = true;
