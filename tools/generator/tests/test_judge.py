@@ -178,15 +178,10 @@ def test_a_stopped_session_keeps_only_the_irreversible_effects_of_its_last_run()
 
 def test_a_cancellation_that_skips_the_cleanup_reports_the_block():
     block, locked = [Action("try", 3, branches=[[call()], [call(2)]])], [("try", None, 3), A]
-    assert rules(block, [*locked, ("finally", None, 3), B]) == []
+    assert rules(block, [*locked, ("finally", None, 3), ("effect", B, 2), ("return", B, 2)]) == []
     assert rules(block, locked) == ["cleanup"]
     assert rules(block, locked, orphans=[REPORT]) == []
-
-
-def test_a_cleanup_is_judged_by_its_effect():
-    block, entered = [Action("try", 3, branches=[[call()], [call(2)]])], [("try", None, 3), A, ("finally", None, 3)]
-    assert rules(block, entered) == ["cleanup"]
-    assert rules(block, [*entered, ("effect", B, 2), ("return", B, 2)]) == []
+    assert rules(block, [*locked, ("finally", None, 3)]) == ["cleanup"], "its step has to run"
 
 
 def test_a_pool_pays_an_interrupted_item_under_one_key():
