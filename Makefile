@@ -16,7 +16,7 @@ RUST_TESTS := env $(IN_VENV) tools/scripts/test-rust.sh
 # `$(STAGE_BESIDE) NAME COMMAND -- OTHER` runs a stage in the CPU time that the other command leaves idle.
 STAGE_BESIDE := @tools/scripts/beside.sh tools/scripts/stage.sh
 # The latest release.
-PREVIOUS_COMMIT := cad44a49
+PREVIOUS_COMMIT := cf139602
 # Programs that `make compare-previous` runs.
 PROGRAMS ?= 2000
 # Inputs that `make fuzz` runs per target.

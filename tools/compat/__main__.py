@@ -9,12 +9,13 @@ from pathlib import Path
 from tools.cluster import ClusterError
 
 from . import record
-from .stored import app_log, data_directories, embedded_directories, encrypted_directories, shared_stores
+from .stored import app_log, data_directories, embedded_directories, encrypted_directories, refund_directories, shared_stores
 
 _STORED = {
     "data": data_directories,
     "embedded": embedded_directories,
     "encrypted": encrypted_directories,
+    "refunds": refund_directories,
     "shared": shared_stores,
 }
 
@@ -53,6 +54,7 @@ def main() -> int:
         "write-data": "have a release write the data directories that `check` opens",
         "write-embedded": "have a release write the project directory with an embedded cluster that `check` opens",
         "write-encrypted": "have a release write the encrypted data directories that `check` opens",
+        "write-refunds": "have a release host each earlier SDK, and write the unpaid refunds that `check` opens",
         "write-shared": "have a release write the two clusters on one blob store that `check` opens",
         "write-log": "have a release write the log of app commands that the state machine's tests replay",
     }

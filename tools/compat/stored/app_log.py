@@ -104,7 +104,7 @@ def _upgrade(cluster: Scratch, recorder: _Recorder) -> None:
     sessions.start(cluster, "fleet", "early-finished", "--wait")
     sessions.start(cluster, "fleet", "early-delayed", "--delay=1h")
     recorder.snapshot()
-    recorder.restart_node("--raise-after=1s")
+    recorder.restart_node("--raise-after=1s", "--offload-after=1s")
     until(lambda: cluster.query("cluster", "level")[0]["level"] > 5, "a higher level")
 
 

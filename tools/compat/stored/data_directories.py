@@ -2,7 +2,7 @@
 
 Each archive holds a node and an agent that were killed with one session completed and another one running. From 9339f13e on
 it also holds the sessions of `app_sessions`, from be91d4be on those of `workflow_sessions`, from fe7b329e on those of
-`ledger_sessions`, and from 4e215796 on those of `stop_sessions`.
+`ledger_sessions`, and from 4e215796 on those of `stop_sessions`. From cf139602 on, the waiting sessions are offloaded.
 """
 
 import errno
@@ -164,7 +164,7 @@ def _start_with_archived_sessions(cluster: Scratch, web: str) -> list[subprocess
     node_files.wait_until_archived(cluster)
     node.terminate()
     node.wait()
-    return [cluster.add_node("--web", web, LONG_LEASE), agent]
+    return [cluster.add_node("--web", web, LONG_LEASE, "--offload-after=1s"), agent]
 
 
 def prepare(cluster: Scratch, commit: str) -> None:

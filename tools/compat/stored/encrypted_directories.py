@@ -25,7 +25,7 @@ def write(commit: str, binary: Path) -> None:
         _start(cluster)
         cluster.kill("west", "node")
         cluster.cli("cluster", "key", "rotate", "key")
-        _start(cluster)
+        _start(cluster, "--offload-after=0s")
         repair_sessions.create(cluster)
         cluster.kill("west", "node")
         data_directories.pack(cluster, _FILES, DIRECTORY / f"{commit}.tar.xz")
@@ -40,10 +40,10 @@ def check(commit: str, binary: Path) -> list[str]:
         return [f"expected: {text}" for text, holds in repair_sessions.complete(cluster, web).items() if not holds]
 
 
-def _start(cluster: Scratch) -> str:
+def _start(cluster: Scratch, *flags: str) -> str:
     """Returns the address of the HTTP API."""
     web = cluster.ports.reserve()
     cluster.environment["REKINDLE_KEY_FILE"] = str(cluster.directory / "key")
-    cluster.add_node("--web", web, "--public-url=http://localhost", LONG_LEASE)
+    cluster.add_node("--web", web, "--public-url=http://localhost", LONG_LEASE, *flags)
     cluster.add_agent("west", workflow_sessions.blob_store(cluster))
     return web

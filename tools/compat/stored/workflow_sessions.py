@@ -94,6 +94,11 @@ def deploy_edited(cluster: Scratch, app: str, old: str, new: str) -> None:
     """Replaces text in the copy of an app that `deploy` has made, and deploys that copy."""
     source = cluster.directory / f"front-desk/{app}.py"
     source.write_text(source.read_text().replace(old, new))
+    deploy_copy(cluster, app)
+
+
+def deploy_copy(cluster: Scratch, app: str) -> None:
+    """Deploys the copy of an app as it is now."""
     usual = cluster.environment
     cluster.environment = usual | {"REKINDLE_PYTHON": str(cluster.directory / "python/bin/python3")}
     cluster.query("deploy", f"front-desk/{app}.py")

@@ -5,7 +5,7 @@ import pytest
 
 from tools.cluster import binary
 from tools.compat import record
-from tools.compat.stored import data_directories, embedded_directories, encrypted_directories, shared_stores
+from tools.compat.stored import data_directories, embedded_directories, encrypted_directories, refund_directories, shared_stores
 
 BINARY = binary()
 
@@ -43,4 +43,10 @@ def test_the_encrypted_sessions_of_a_release_finish(release):
 @pytest.mark.parametrize("release", shared_stores.releases())
 def test_two_clusters_of_a_release_continue_on_their_shared_store(release):
     breaks = shared_stores.check(release, BINARY)
+    assert not breaks, "\n".join(breaks)
+
+
+@pytest.mark.parametrize("release", refund_directories.releases())
+def test_no_stored_order_refunds_too_much(release):
+    breaks = refund_directories.check(release, BINARY)
     assert not breaks, "\n".join(breaks)

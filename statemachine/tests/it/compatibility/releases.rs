@@ -13,6 +13,7 @@ use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::history::{self, Finished, Kind, Segment};
+use rekindle_statemachine::apps::offloading::{RecordId, is_record_key};
 use rekindle_statemachine::apps::session::Outputs;
 use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::codec::{decode_entry, encode_entry};
@@ -20,7 +21,7 @@ use rekindle_statemachine::command::{Command, Entry};
 use rekindle_statemachine::ids::NodeId;
 
 /// Each release, with the app commands that it has.
-const RELEASES: [(&str, &str); 6] = [
+const RELEASES: [(&str, &str); 7] = [
     (
         "9339f13e",
         "Control Delegation DeleteApp Deploy Expire Place Report Reshape Restore Signal Start StartChild Tick Wake",
@@ -51,6 +52,11 @@ const RELEASES: [(&str, &str); 6] = [
         // It also wraps `Move` and `Resolve`.
         "Adopt Archive Callback Delegation DeleteApp Deploy Erase Expire Operate Place Promote Rebind Relocate Report \
          Restore Rollout Schedule Send Signal Start StartChild Tick Vacated Wake",
+    ),
+    (
+        "cf139602",
+        "Adopt Archive Callback Delegation DeleteApp Deploy Erase Expire Offload Operate Place Promote Rebind RecordStore Relocate \
+         Report Restore Rollout Schedule Send Signal Start StartChild Tick Transfer Vacated Wake",
     ),
 ];
 /// The releases that have `segments`, `digests`, and the history's index in the store.
@@ -109,10 +115,11 @@ fn segment(release: &str, details: &[u8]) -> Option<Segment> {
 fn digests(release: &str) -> Vec<String> {
     let mut machine = StateMachine::default();
     machine.note_nodes([NodeId(1)]);
+    let mut store = Store::default();
     let mut lines = Vec::new();
     for (index, entry) in log(release) {
         let mut assignments = blake3::Hasher::new();
-        for effect in machine.apply(index, &entry).app_effects {
+        for effect in store.apply(&mut machine, index, &entry) {
             if let AppEffect::Direct { session, .. } = effect
                 && let Some(session) = machine.apps().loaded(session)
             {
@@ -133,21 +140,30 @@ struct Store {
 }
 
 impl Store {
-    fn apply(&mut self, effect: AppEffect) {
-        match effect {
-            AppEffect::History(HistoryWrite::Put { key, value }) => drop(self.kept.insert(key, value)),
-            AppEffect::History(HistoryWrite::Delete { key }) => self.deleted.extend(self.kept.remove_entry(&key)),
-            AppEffect::History(HistoryWrite::DeleteRange { from, to }) => {
-                self.deleted.extend(self.kept.extract_if(from..to, |_, _| true));
+    /// Applies an entry with the records that it needs. Stores its writes, and returns its other effects.
+    fn apply(&mut self, machine: &mut StateMachine, index: u64, entry: &Entry) -> Vec<AppEffect> {
+        let open = |id: RecordId| id.open(&self.kept[&id.key()]).expect("an intact record");
+        let records = machine.records_for(&entry.command).into_iter().map(open).collect();
+        let mut others = Vec::new();
+        for effect in machine.apply_with(index, entry, records).app_effects {
+            match effect {
+                AppEffect::History(HistoryWrite::Put { key, value }) => drop(self.kept.insert(key, value)),
+                AppEffect::History(HistoryWrite::Delete { key }) => self.deleted.extend(self.kept.remove_entry(&key)),
+                AppEffect::History(HistoryWrite::DeleteRange { from, to }) => {
+                    self.deleted.extend(self.kept.extract_if(from..to, |_, _| true));
+                }
+                other => others.push(other),
             }
-            _ => {}
         }
+        others
     }
 
-    /// A node deletes records in batches, so it may still have some that are deleted here.
-    fn matches(&self, mut recorded: Pairs) -> bool {
+    /// A node deletes records in batches, so it may still have some that are deleted here. A backup omits those of sessions that are no
+    /// longer offloaded.
+    fn matches(&self, machine: &StateMachine, mut recorded: Pairs) -> bool {
         recorded.retain(|key, value| self.kept.contains_key(key) || self.deleted.get(key) != Some(&*value));
-        recorded == self.kept
+        let is_current = |key: &[u8]| !is_record_key(key) || machine.apps().record_at(key).is_some();
+        recorded.iter().eq(self.kept.iter().filter(|(key, _)| is_current(key)))
     }
 }
 
@@ -170,14 +186,14 @@ fn the_log_of_a_release_yields_its_snapshots_and_history_records() {
         assert!(remaining.len() >= 2, "the snapshots of {release} are missing");
         machine.note_nodes([NodeId(1)]);
         for (index, entry) in log(release) {
-            machine.apply(index, &entry).app_effects.into_iter().for_each(|effect| store.apply(effect));
+            store.apply(&mut machine, index, &entry);
             if remaining.remove(&index) {
                 let file = |extension: &str| directory(release).join(format!("{index}.{extension}"));
                 let snapshot = fs::read(file("snapshot")).expect("recorded bytes");
                 assert_eq!(StateMachine::restore(&snapshot).as_ref(), Ok(&machine), "{release}, entry {index}");
                 assert!(machine.snapshot() == snapshot, "{release}: another snapshot is written after entry {index}");
                 assert!(
-                    store.matches(pairs(&file("history"))),
+                    store.matches(&machine, pairs(&file("history"))),
                     "{release}: other records are written up to entry {index}"
                 );
             }
