@@ -27,7 +27,7 @@ def serve(arguments: list[str]) -> list[str]:
     control = socket.socket(fileno=0)
     if len(arguments) > 2:
         import_module("argparse")
-    obstacle = hazards.preload() or hazards.in_modules() or hazards.in_process(inherited) or identity.obstacle()
+    obstacle = hazards.preload() or hazards.in_modules() or hazards.in_process(inherited) or hazards.in_memory() or identity.obstacle()
     paths = hazards.import_paths()
     # A collection would write to every object, and so copy the pages that the workers share.
     gc.freeze()

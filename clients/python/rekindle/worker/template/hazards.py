@@ -61,6 +61,13 @@ def in_process(inherited: set[int]) -> str:
     return ""
 
 
+def in_memory() -> str:
+    """Checks for memory that one worker could change for all others, such as a `multiprocessing.Lock` that stays locked after a crash."""
+    with open("/proc/self/maps", errors="replace") as mappings:
+        is_shared = any(line.split()[1][1::2] == "ws" for line in mappings)
+    return "a library has created shared memory" if is_shared else ""
+
+
 def inherited_descriptors() -> set[int]:
     """Those that the agent has passed on, as it does to a cold worker."""
     return set(filter(os.get_inheritable, _descriptors()))

@@ -242,6 +242,7 @@ def test_a_forked_worker_outlives_neither_its_lease_nor_its_keeper(tmp_path):
     [
         ("threads", "import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()", "a thread"),
         ("files", "file = open(__file__)", "files.py open"),
+        ("locks", "import multiprocessing; lock = multiprocessing.get_context('fork').Lock()", "shared memory"),
         ("tracer", "import sys; sys.setprofile(lambda *_: None)", "a tracer or profiler"),
         ("timer", "import signal; signal.alarm(1000)", "an interval timer"),
         ("broken", "1 / 0", "cannot be imported: ZeroDivisionError"),
