@@ -113,11 +113,12 @@ impl Store {
 
     async fn sweep(&self, outgoing: &Outgoing) {
         loop {
-            let mut directories = warn(self.blobs.value_directories().await);
             let second = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-            directories.retain(|directory| Name::may_be_garbage_in(directory, second));
+            let found = warn(self.blobs.values(|directory| Name::may_be_garbage_in(directory, second)).await);
+            let directory = |name: &Name| name.to_string().split('/').next().map(str::to_owned);
+            let directories: BTreeSet<_> = found.iter().map(directory).collect();
             let extra = SWEEP_INTERVAL_PER_DIRECTORY.saturating_mul(directories.len().try_into().unwrap_or(u32::MAX));
-            report(outgoing, &self.list(directories).await).await;
+            report(outgoing, &found).await;
             sleep((SWEEP_INTERVAL + extra).min(MAX_SWEEP_INTERVAL)).await;
             drop(timeout(MAX_SWEEP_INTERVAL, self.sweep.notified()).await);
         }
@@ -132,14 +133,9 @@ impl Store {
     }
 }
 
-/// The name of every blob, one per line. Unlike a sweep, this fails if a directory cannot be listed.
+/// The name of every blob, one per line.
 async fn list_all(blobs: &Blobs) -> Result<Payload, String> {
-    let mut lines = String::new();
-    for directory in blobs.value_directories().await? {
-        let names = blobs.values_in(&directory).await?;
-        lines.extend(names.iter().map(|name| format!("{name}\n")));
-    }
-    Ok(text(lines))
+    Ok(text(blobs.values(|_| true).await?.iter().map(|name| format!("{name}\n")).collect()))
 }
 
 /// Those of the paths that exist, one per line.

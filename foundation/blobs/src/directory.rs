@@ -150,6 +150,20 @@ impl Directory {
         .await
     }
 
+    pub(super) async fn list_nested(&self, path: &str, is_wanted: &super::Filter<'_>) -> io::Result<Vec<String>> {
+        let mut found = Vec::new();
+        for directory in self.list(path).await? {
+            if !is_wanted(&directory) {
+                continue;
+            }
+            match self.list(&format!("{path}/{directory}")).await {
+                Err(error) if error.kind() == ErrorKind::NotADirectory => {}
+                names => found.extend(names?.iter().map(|name| format!("{directory}/{name}"))),
+            }
+        }
+        Ok(found)
+    }
+
     /// The removal is durable when this returns.
     pub(super) async fn remove(&self, path: &str) -> io::Result<()> {
         let path = self.root.join(path);

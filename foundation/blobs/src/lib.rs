@@ -56,6 +56,8 @@ const MAX_CONCURRENT_TRANSFERS: usize = 8;
 const UNNAMED_CLUSTER: &str = "unnamed";
 
 /// A stream of bytes.
+/// Selects directories by their names.
+type Filter<'a> = dyn Fn(&str) -> bool + Sync + 'a;
 type Reader = Box<dyn AsyncRead + Send + Unpin>;
 
 /// The blob store of an agent. Clones share it.
@@ -341,6 +343,11 @@ impl Backend {
 
     async fn list(&self, path: &str) -> io::Result<Vec<String>> {
         forward!(self, list(path))
+    }
+
+    /// The blobs in the wanted directories of a path, as `DIRECTORY/NAME`.
+    async fn list_nested(&self, path: &str, is_wanted: &Filter<'_>) -> io::Result<Vec<String>> {
+        forward!(self, list_nested(path, is_wanted))
     }
 
     /// Removes a blob, if it exists.

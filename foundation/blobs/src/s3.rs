@@ -15,7 +15,7 @@ use tokio::sync::OnceCell;
 use tokio_util::io::StreamReader;
 
 use super::copy::{ContentDigest, CopyError, copy};
-use super::{Reader, s3_settings};
+use super::{Filter, Reader, s3_settings};
 
 /// The object that holds the store's id.
 const ID_OBJECT: &str = "store";
@@ -124,6 +124,22 @@ impl Bucket {
         let objects = found.objects.into_iter().map(|object| object.location);
         let paths = found.common_prefixes.into_iter().chain(objects);
         Ok(paths.filter_map(|path| Some(path.filename()?.to_owned())).collect())
+    }
+
+    /// Uses one request for each thousand objects, however many directories they are in.
+    pub(super) async fn list_nested(&self, path: &str, is_wanted: &Filter<'_>) -> io::Result<Vec<String>> {
+        let prefix = self.at(path);
+        let mut objects = self.store.list(Some(&prefix));
+        let mut found = Vec::new();
+        while let Some(object) = objects.try_next().await? {
+            let parts: Vec<_> = object.location.prefix_match(&prefix).into_iter().flatten().collect();
+            if let [directory, name] = &parts[..]
+                && is_wanted(directory.as_ref())
+            {
+                found.push(format!("{}/{}", directory.as_ref(), name.as_ref()));
+            }
+        }
+        Ok(found)
     }
 
     pub(super) async fn remove(&self, path: &str) -> io::Result<()> {

@@ -156,10 +156,9 @@ impl Blobs {
         clusters.retain(|it| it.ends_with(&value_directory("")) && *it != self.own_directory());
         let mut paths = Vec::new();
         for cluster in clusters {
-            for directory in self.0.backend.list(&cluster).await.map_err(|error| self.unreadable(&error))? {
-                let names = self.values_of(&cluster, &directory).await?;
-                paths.extend(names.iter().map(|name| format!("{cluster}/{name}")));
-            }
+            let files =
+                self.0.backend.list_nested(&cluster, &|_| true).await.map_err(|error| self.unreadable(&error))?;
+            paths.extend(files.iter().filter_map(|file| value_name(file)).map(|name| format!("{cluster}/{name}")));
         }
         Ok(paths)
     }
@@ -198,28 +197,21 @@ impl Blobs {
         }
     }
 
-    /// The directories that hold values. Empty for a cluster without an identity, because those blobs may belong to another cluster.
-    pub async fn value_directories(&self) -> Result<Vec<String>, String> {
+    /// The values in the wanted directories, including partly written ones. Empty for a cluster without an identity, because those blobs
+    /// may belong to another cluster.
+    pub async fn values(&self, is_wanted: impl Fn(&str) -> bool + Sync) -> Result<Vec<Name>, String> {
         if self.cluster_path() == UNNAMED_CLUSTER {
             return Ok(Vec::new());
         }
-        self.0.backend.list(&self.own_directory()).await.map_err(|error| describe(&error))
+        let files = self.0.backend.list_nested(&self.own_directory(), &is_wanted).await;
+        Ok(files.map_err(|error| describe(&error))?.iter().filter_map(|file| value_name(file)).collect())
     }
 
-    /// The values in one directory from [`Blobs::value_directories`], including partly written ones.
+    /// The values in one directory, including partly written ones.
     pub async fn values_in(&self, directory: &str) -> Result<Vec<Name>, String> {
-        self.values_of(&self.own_directory(), directory).await
-    }
-
-    async fn values_of(&self, cluster: &str, directory: &str) -> Result<Vec<Name>, String> {
-        let files = match self.0.backend.list(&format!("{cluster}/{directory}")).await {
-            Err(error) if error.kind() == ErrorKind::NotADirectory => Vec::new(),
-            files => files.map_err(|error| describe(&error))?,
-        };
-        Ok(files
-            .iter()
-            .filter_map(|file| format!("{directory}/{}", file.trim_end_matches(PARTIAL_SUFFIX)).parse().ok())
-            .collect())
+        let files = self.0.backend.list(&format!("{}/{directory}", self.own_directory())).await;
+        let files = files.map_err(|error| describe(&error))?;
+        Ok(files.iter().filter_map(|file| value_name(&format!("{directory}/{file}"))).collect())
     }
 
     /// Deletes garbage, unless a backup holds the store.
@@ -254,4 +246,8 @@ impl Blobs {
         }
         Ok(())
     }
+}
+
+fn value_name(file: &str) -> Option<Name> {
+    file.trim_end_matches(PARTIAL_SUFFIX).parse().ok()
 }
