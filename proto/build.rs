@@ -40,7 +40,7 @@ const REWRITES: [(&str, &str); 3] = [
     // handler again that the whole state machine is `Send`.
     ("#[async_trait]", "#[trait_variant::make(Send)]"),
     ("self.inner.unary(", "crate::unary::call(&mut self.inner, "),
-    ("grpc.unary(method,", "grpc.unary(crate::unary::Method::new(method),"),
+    ("grpc.unary(method,", "grpc.unary(crate::unary::Method::new(method, req.uri().clone()),"),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

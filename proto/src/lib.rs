@@ -10,6 +10,7 @@ pub mod batches;
 pub mod codec;
 pub mod convert;
 pub mod payload;
+pub mod schema;
 pub mod status;
 mod unary;
 pub mod values;

@@ -7,12 +7,17 @@ use futures::future::BoxFuture;
 use prost::Message;
 use tonic::client::{Grpc, GrpcService};
 use tonic::codec::{DecodeBuf, EncodeBuf};
-use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::http::uri::{PathAndQuery, Uri};
 use tonic::codegen::{Body, StdError};
 use tonic::server::UnaryService;
 use tonic::{Request, Response, Status};
 
 use crate::codec::{Codec, Decode, Encode, decode};
+use crate::schema::SCHEMA;
+use crate::status::RequestError;
+
+/// An empty item takes two bytes in a request, and a hundred once it is decoded.
+const MAX_ITEMS: usize = 1 << 17;
 
 /// A message of any type.
 pub(crate) struct Outgoing(Box<dyn Encode>);
@@ -52,13 +57,19 @@ type Reply = BoxFuture<'static, Result<Response<Outgoing>, Status>>;
 pub(crate) struct Method(Box<dyn FnMut(Request<Incoming>) -> Result<Reply, Status> + Send>);
 
 impl Method {
-    pub(crate) fn new<Q, S>(mut handler: S) -> Self
+    pub(crate) fn new<Q, S>(mut handler: S, uri: Uri) -> Self
     where
         Q: Message + Default,
         S: UnaryService<Q, Response: Encode, Future: Send + 'static> + Send + 'static,
     {
         Method(Box::new(move |request| {
             let (metadata, extensions, Incoming(message)) = request.into_parts();
+            if message.len() > MAX_ITEMS && SCHEMA.has_more_items(uri.path(), &message, MAX_ITEMS) {
+                return Err(RequestError::invalid(format!(
+                    "a request has at most {MAX_ITEMS} items in its lists and maps"
+                ))
+                .into());
+            }
             let reply = handler.call(Request::from_parts(metadata, extensions, decode(message)?));
             Ok(Box::pin(async { Ok(reply.await?.map(|message| Outgoing(Box::new(message)))) }))
         }))

@@ -10,14 +10,13 @@ use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_types::field_descriptor_proto::Type;
+use rekindle_proto::schema::SCHEMA;
 use rekindle_proto::status::{RequestError, without_values};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::payload::{HIDDEN, HIDDEN_TEXT};
 use rekindle_statemachine::apps::provenance::CLUSTER_LABELS;
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
-
-use super::redaction::SCHEMA;
 
 /// None of them runs code that the caller supplies, or exports a session.
 const METHODS: &str = "

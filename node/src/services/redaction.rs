@@ -4,14 +4,13 @@
 //!
 //! Invariant: a masked value keeps its length, so its message and its own encoding stay valid.
 
-use std::collections::HashMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost::{DecodeError, Message};
 use prost_types::field_descriptor_proto::Type;
-use prost_types::{DescriptorProto, FileDescriptorSet};
+use rekindle_proto::schema::SCHEMA;
 use rekindle_proto::v1::AppAnswer;
 use rekindle_statemachine::apps::inbox::callback_name;
 use rekindle_statemachine::apps::limits::ID_BYTES;
@@ -30,8 +29,6 @@ const SEMICOLONS: [&[u8]; 4] = [b";", b"%3b", b"%253b", b"%25253b"];
 /// The longest session id after three rounds of percent-encoding.
 const MAX_ENCODED_ID_BYTES: usize = 7 * ID_BYTES;
 
-pub(super) static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::read);
-
 pub(super) struct Redactor {
     pub(super) replica: Arc<Replica>,
     /// The session that is read. The tokens of its open callbacks are recognised outside a URL too.
@@ -41,15 +38,13 @@ pub(super) struct Redactor {
 impl Redactor {
     /// `chunk` holds gRPC messages of the method with this path.
     pub(super) fn redact(&self, path: &str, chunk: Bytes) -> Bytes {
-        self.mask_values(chunk, |data, visit| SCHEMA.visit_replies(path, data, visit))
+        self.mask_values(chunk, |data, visit| visit_replies(path, data, visit))
     }
 
     /// Redacts one answer of a stream whose answers concern different sessions.
     pub(super) fn redact_answer(&self, answer: &AppAnswer) -> Result<AppAnswer, DecodeError> {
         let encoded = answer.encode_to_vec().into();
-        AppAnswer::decode(
-            self.mask_values(encoded, |data, visit| SCHEMA.visit_message(".rekindle.v1.AppAnswer", data, visit)),
-        )
+        AppAnswer::decode(self.mask_values(encoded, |data, visit| visit_message(".rekindle.v1.AppAnswer", data, visit)))
     }
 
     fn mask_values(&self, chunk: Bytes, walk: impl FnOnce(&mut [u8], &dyn Fn(&mut [u8])) -> Option<()>) -> Bytes {
@@ -125,70 +120,39 @@ fn begins_with(text: &[u8], part: &[u8]) -> bool {
     text.get(..part.len()).is_some_and(|it| it.eq_ignore_ascii_case(part))
 }
 
-#[derive(Default)]
-pub(super) struct Schema {
-    /// The name of each method's reply type, by the method's path.
-    pub(super) replies: HashMap<String, String>,
-    pub(super) messages: HashMap<String, DescriptorProto>,
+/// Passes each string and byte string to `visit`. Returns `None` if the data does not match the schema.
+fn visit_replies(path: &str, mut data: &mut [u8], visit: &dyn Fn(&mut [u8])) -> Option<()> {
+    while !data.is_empty() {
+        let ([_compression, length @ ..], rest) = data.split_first_chunk_mut::<5>()?;
+        let (message, rest) = rest.split_at_mut_checked(u32::from_be_bytes(*length) as usize)?;
+        visit_message(SCHEMA.replies.get(path)?, message, visit)?;
+        data = rest;
+    }
+    Some(())
 }
 
-impl Schema {
-    fn read() -> Self {
-        let mut schema = Schema::default();
-        for file in FileDescriptorSet::decode(rekindle_proto::v1::DESCRIPTORS).unwrap_or_default().file {
-            for service in &file.service {
-                for method in &service.method {
-                    let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                    schema.replies.insert(path, method.output_type().to_owned());
-                }
-            }
-            schema.add(&format!(".{}", file.package()), &file.message_type);
+fn visit_message(name: &str, mut data: &mut [u8], visit: &dyn Fn(&mut [u8])) -> Option<()> {
+    let fields = &SCHEMA.messages.get(name)?.field;
+    while !data.is_empty() {
+        let mut unread = &*data;
+        let (number, wire_type) = decode_key(&mut unread).ok()?;
+        let length = if wire_type == WireType::LengthDelimited {
+            usize::try_from(decode_varint(&mut unread).ok()?).ok()?
+        } else {
+            skip_field(wire_type, number, &mut unread, DecodeContext::default()).ok()?;
+            0
+        };
+        let start = data.len() - unread.remaining();
+        let (value, rest) = data[start..].split_at_mut_checked(length)?;
+        let field = fields.iter().find(|field| field.number().cast_unsigned() == number)?;
+        match field.r#type() {
+            Type::Message => visit_message(field.type_name(), value, visit)?,
+            Type::String | Type::Bytes => visit(value),
+            _ => {}
         }
-        schema
+        data = rest;
     }
-
-    fn add(&mut self, scope: &str, messages: &[DescriptorProto]) {
-        for message in messages {
-            let name = format!("{scope}.{}", message.name());
-            self.add(&name, &message.nested_type);
-            self.messages.insert(name, message.clone());
-        }
-    }
-
-    /// Passes each string and byte string to `visit`. Returns `None` if the data does not match the schema.
-    fn visit_replies(&self, path: &str, mut data: &mut [u8], visit: &dyn Fn(&mut [u8])) -> Option<()> {
-        while !data.is_empty() {
-            let ([_compression, length @ ..], rest) = data.split_first_chunk_mut::<5>()?;
-            let (message, rest) = rest.split_at_mut_checked(u32::from_be_bytes(*length) as usize)?;
-            self.visit_message(self.replies.get(path)?, message, visit)?;
-            data = rest;
-        }
-        Some(())
-    }
-
-    fn visit_message(&self, name: &str, mut data: &mut [u8], visit: &dyn Fn(&mut [u8])) -> Option<()> {
-        let fields = &self.messages.get(name)?.field;
-        while !data.is_empty() {
-            let mut unread = &*data;
-            let (number, wire_type) = decode_key(&mut unread).ok()?;
-            let length = if wire_type == WireType::LengthDelimited {
-                usize::try_from(decode_varint(&mut unread).ok()?).ok()?
-            } else {
-                skip_field(wire_type, number, &mut unread, DecodeContext::default()).ok()?;
-                0
-            };
-            let start = data.len() - unread.remaining();
-            let (value, rest) = data[start..].split_at_mut_checked(length)?;
-            let field = fields.iter().find(|field| field.number().cast_unsigned() == number)?;
-            match field.r#type() {
-                Type::Message => self.visit_message(field.type_name(), value, visit)?,
-                Type::String | Type::Bytes => visit(value),
-                _ => {}
-            }
-            data = rest;
-        }
-        Some(())
-    }
+    Some(())
 }
 
 #[cfg(test)]

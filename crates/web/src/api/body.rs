@@ -19,8 +19,8 @@ use super::error::ApiError;
 
 /// A payload of 256 MiB in base64, and the rest of its request.
 const MAX_BODY_BYTES: usize = 344 << 20;
-/// The limit of a body without its payloads, which parsing copies.
-const MAX_FIELD_BYTES: usize = 16 << 20;
+/// The limit of a body without its payloads. Parsing its lists and maps can take thirty times as much memory.
+const MAX_FIELD_BYTES: usize = 1 << 20;
 const SMALL_BODY_BYTES: usize = 6 << 20;
 /// The body, a payload that is decoded from base64, and the message for the leader.
 const BUFFERS_PER_BODY: usize = 3;
