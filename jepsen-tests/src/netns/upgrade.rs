@@ -144,7 +144,10 @@ async fn replace_agent(site: &Cluster, agent: &Member, build: &Build) -> Result<
         .await
     };
     is_to(Duty::Draining).await?;
-    becomes("still has roles", |agent| agent.roles == 0).await?;
+    if let Err(error) = becomes("still has roles", |agent| agent.roles == 0).await {
+        let remaining = client.get_agent(name, false).await.map(|details| details.roles);
+        return Err(error.context(format!("the drain of {name} waits for {remaining:#?}")));
+    }
     ended(agent).await?;
     agent.run_with(build);
     agent.start()?;

@@ -49,6 +49,8 @@ pub(crate) struct Mailbox {
     resources: Mutex<Option<Arc<Resources>>>,
     trials: Mutex<Trials>,
     connections: Mutex<Connections>,
+    /// Notified when another stream of the same agent takes its place.
+    pub(crate) replaced: Notify,
 }
 
 /// An agent that takes sessions.
@@ -211,9 +213,14 @@ impl AppHub {
     }
 
     /// Creates the mailbox for an agent's stream, replacing that of any earlier stream.
+    ///
+    /// The earlier stream must end, because it gets no more directives. It may be the one that the agent uses, if an attempt that the
+    /// agent has abandoned was delayed.
     pub(crate) fn attach(&self, host: Host) -> Arc<Mailbox> {
         let mailbox = Arc::<Mailbox>::default();
-        lock(&self.hosts).insert(host, Arc::clone(&mailbox));
+        if let Some(earlier) = lock(&self.hosts).insert(host, Arc::clone(&mailbox)) {
+            earlier.replaced.notify_one();
+        }
         mailbox
     }
 
@@ -253,6 +260,10 @@ impl AppHub {
         }
         workers.retain(|(_, worker)| worker.service.candidate.is_none());
         workers
+    }
+
+    pub(crate) fn is_connected(&self, host: &Host) -> bool {
+        lock(&self.hosts).contains_key(host)
     }
 
     pub(crate) fn detach(&self, host: &Host, mailbox: &Arc<Mailbox>) {

@@ -1,6 +1,7 @@
 //! The gRPC services.
 
 mod agents;
+mod app_streams;
 pub(crate) mod changes;
 pub(crate) mod cluster;
 mod garbage;

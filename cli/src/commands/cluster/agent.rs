@@ -124,25 +124,42 @@ fn assign(agent: &str, duty: Duty, waits: bool, global: &Global, output: &Output
     })
 }
 
+/// The roles that a drain names at a time.
+const MAX_LISTED: usize = 10;
+
+/// Waits until no role that can move is left, and names the remaining ones at intervals.
 async fn await_drained(client: &Client, agent: &str) -> Result<()> {
     const POLL_INTERVAL: Duration = Duration::from_millis(250);
-    let mut is_announced = false;
-    loop {
-        let details = client.get_agent(agent, false).await?;
-        let Some(role) = details.roles.iter().find(|role| role.stays.is_empty()) else { return Ok(()) };
+    const POLLS_PER_REPORT: u64 = 40;
+    for poll in 0_u64.. {
+        let mut details = client.get_agent(agent, false).await?;
+        details.roles.retain(|role| role.stays.is_empty());
+        if details.roles.is_empty() {
+            break;
+        }
         if Row::try_from(details.agent.unwrap_or_default())?.duty != Duty::Draining.word() {
             bail!("the drain of agent `{}` was called off while it still had roles", shown(agent));
         }
-        if !std::mem::replace(&mut is_announced, true) {
-            say(&shown(&format!("waiting for session {}; `agent show {agent}` lists all that are left", role.session)));
+        if poll.is_multiple_of(POLLS_PER_REPORT) {
+            report_remaining(agent, &details.roles);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+fn report_remaining(agent: &str, roles: &[v1::AgentRole]) {
+    for v1::AgentRole { session, role, waiting, .. } in roles.iter().take(MAX_LISTED) {
+        let reason = if waiting.is_empty() { "is moving".to_owned() } else { format!("waits for {waiting}") };
+        say(&shown(&format!("waiting for session {session}: role {role} {reason}")));
+    }
+    if roles.len() > MAX_LISTED {
+        say(&shown(&format!("waiting for {} more roles; `agent show {agent}` lists all", roles.len() - MAX_LISTED)));
     }
 }
 
 /// Lists the roles that a drain will not move, so that the user does not wait for them.
 async fn report_unmoved(client: &Client, agent: &str) -> Result<()> {
-    const MAX_LISTED: usize = 10;
     let mut roles = client.get_agent(agent, false).await?.roles;
     roles.retain(|role| !role.stays.is_empty());
     for v1::AgentRole { session, role, stays, .. } in roles.iter().take(MAX_LISTED) {

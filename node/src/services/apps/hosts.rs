@@ -2,7 +2,8 @@
 //!
 //! Invariants
 //! * a stream begins with every session that is assigned or delegated to the agent, and then the list of them;
-//! * a report whose outcome is unknown ends the stream; the agent repeats it on the next one.
+//! * a report whose outcome is unknown ends the stream; the agent repeats it on the next one;
+//! * an agent has at most one stream.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -103,9 +104,11 @@ impl AgentStream {
     async fn run(mut self, incoming: Streaming<BatchPiece>, term: u64) {
         let mut leadership = self.service.consensus.leadership();
         let deposed = async { drop(leadership.wait_for(|now| *now != Leadership::Leading { term }).await) };
+        let mailbox = Arc::clone(&self.mailbox);
         tokio::select! {
             biased;
             () = deposed => {}
+            () = mailbox.replaced.notified() => {}
             _ = self.serve(incoming) => {}
         }
     }

@@ -7,6 +7,8 @@ use rekindle_statemachine::access::Access;
 use rekindle_statemachine::agents::Agent;
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::session::SessionHead;
+use rekindle_statemachine::apps::spread::Stage;
+use rekindle_statemachine::command::Duty;
 use rekindle_statemachine::command::Rejection;
 use rekindle_statemachine::ids::{AgentId, Generation, NodeId, SessionId};
 use rekindle_statemachine::{StateMachine, View};
@@ -92,10 +94,27 @@ pub(crate) fn agent(
     let with_protocol = sessions.filter_map(|session| Some((session, state.protocol(&session.protocol)?)));
     let mut roles: Vec<_> =
         with_protocol.flat_map(|(session, image)| view::agent_roles(&state, session, image, id)).collect();
+    let is_draining = state.duty(id) == Duty::Draining;
     roles.extend(app_roles(service, &state, agent).filter(|(session, _)| shown(&session.id)).map(|(session, role)| {
-        v1::AgentRole { session: session.id.0.clone(), role: role.to_owned(), ..Default::default() }
+        let waiting = if is_draining { drain_obstacle(service, session, id) } else { String::new() };
+        v1::AgentRole { session: session.id.0.clone(), role: role.to_owned(), waiting, ..Default::default() }
     }));
     Ok(v1::AgentDetails { agent: Some(known(service, &state, agent, Instant::now())), roles })
+}
+
+/// What an app session waits for before it leaves a draining agent.
+fn drain_obstacle(service: &ClusterService, session: &SessionHead, agent: &AgentId) -> String {
+    let delegation = session.placement.delegations().iter().find(|it| it.share.host.agent == *agent);
+    let home = session.host().filter(|home| home.agent != *agent);
+    let acting = session.host().filter(|home| !service.replica.apps().is_connected(home));
+    match (acting, home, delegation.map(|it| it.stage)) {
+        (Some(host), ..) => format!("agent `{}` to connect to the leader", host.agent),
+        (_, _, Some(Stage::Closing | Stage::Ended)) => "its workers to exit".to_owned(),
+        (_, Some(home), _) => {
+            format!("agent `{}`, which runs the session, to stop it after its running steps", home.agent)
+        }
+        _ => "its running steps to end, and its checkpoints".to_owned(),
+    }
 }
 
 /// The roles of app sessions that an agent runs.
