@@ -11,6 +11,7 @@
 
 pub(crate) mod catch_up;
 mod changes;
+pub(super) mod fragments;
 pub(super) mod lookups;
 pub(crate) mod offloaded;
 pub(crate) mod pages;
@@ -70,6 +71,7 @@ struct Progress {
     /// The disk has the changes of all entries up to this index.
     flushed: u64,
     copy: Option<catch_up::PartialCopy>,
+    assembly: fragments::Assembly,
 }
 
 /// How much the derived keys cover.

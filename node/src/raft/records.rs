@@ -45,8 +45,12 @@ impl Records {
             // The future is large, and rarely needed.
             None => Box::pin(self.fetch(id)).await?,
         };
-        let record = run_blocking_if_large(stored.len(), || id.open(&stored)).ok_or(Absence::Everywhere)?;
-        Ok((record, stored.len()))
+        open(id, &stored).ok_or(Absence::Everywhere)
+    }
+
+    /// Like [`Records::read`], without asking a peer.
+    pub(super) fn read_own(&self, id: RecordId) -> Option<(SessionRecord, usize)> {
+        open(id, &self.network.history.record(&id)?)
     }
 
     /// Reads a record that a committed entry needs. The node cannot apply its log without it, so this waits for unreachable peers.
@@ -103,4 +107,8 @@ impl Records {
         }
         directory.members().into_iter().filter(|node| *node != self.network.id).collect()
     }
+}
+
+fn open(id: RecordId, stored: &[u8]) -> Option<(SessionRecord, usize)> {
+    run_blocking_if_large(stored.len(), || id.open(stored)).map(|record| (record, stored.len()))
 }

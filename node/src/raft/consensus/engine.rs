@@ -94,8 +94,9 @@ pub(crate) async fn start(
     let compactor = compactor(&config, own_directory.clone(), log.space());
     let purgeable = compactor.purgeable();
     let records = Records { network: network.clone(), replica: Arc::clone(&replica), stop: stop.clone() };
-    let state =
+    let mut state =
         StateStore::new(snapshots.clone(), history.clone(), records.clone(), received.clone(), supported, compactor);
+    state.recover(&log).await?;
     let raft = Raft::new(config.id.0, settings, network, log.clone(), state).await?;
     let own = target_name(&config.cluster, config.id.0)?;
     let validator = validator(&config, peer_reports.clone(), log.clone(), raft.clone());
@@ -166,11 +167,11 @@ pub(crate) async fn start(
     Ok(Engine { consensus, service, failure, tasks })
 }
 
-/// Lets the compactor count on half of the directory's free space.
+/// Lets the compactor count on half of the directory's free space, also if that is low: only a snapshot frees the log and the records.
 fn compactor(config: &NodeConfig, directory: Option<PathBuf>, space: watch::Receiver<Space>) -> Compactor {
     let has_free_space = move |bytes: u64| {
         let free = directory.as_deref().map_or(Ok(u64::MAX), |directory| volume(directory).map(|volume| volume.free));
-        *space.borrow() == Space::Enough && free.is_ok_and(|free| free / 2 >= bytes)
+        !matches!(*space.borrow(), Space::Critical { .. }) && free.is_ok_and(|free| free / 2 >= bytes)
     };
     Compactor::new(config.compaction, Box::new(has_free_space))
 }

@@ -16,7 +16,7 @@ use rekindle_proto::payload::Format;
 use rekindle_statemachine::apps::offloading::is_record_key;
 use serde::{Deserialize, Serialize};
 
-use super::{END_KEY, HistoryStore, Progress, key_after};
+use super::{END_KEY, HistoryStore, Progress, fragments, key_after};
 use crate::raft::store::log_store::corrupt;
 use crate::raft::types::EntryBytes;
 use crate::runtime::threads::{run_blocking, run_low_priority};
@@ -127,11 +127,17 @@ impl HistoryStore {
         Ok((PAGE.encode(&Page { through, scope: Scope::Range((from, to)), records }).into(), next))
     }
 
-    /// Stores a page of either version, if any, and returns the new position. The future must not be dropped before it completes.
+    /// Stores a page or a fragment of one, if any, and returns the new position. The future must not be dropped before it completes.
     pub(in crate::raft) async fn receive(self, page: Bytes) -> io::Result<Position> {
         match page.first() {
             None => {}
             Some(1) => self.import(&page).await?,
+            Some(&fragments::VERSION) => {
+                let whole = self.progress.lock().await.assembly.add(&page)?;
+                if let Some(page) = whole {
+                    self.store_page(&page).await?;
+                }
+            }
             Some(_) => self.store_page(&page).await?,
         }
         Ok(self.position().await)

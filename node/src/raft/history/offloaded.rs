@@ -1,6 +1,7 @@
 //! Reads and deletes this node's records of offloaded sessions.
 //!
-//! Invariant: a record is deleted only if this node's durable snapshot is past the entry that wrote it, and does not refer to it.
+//! Invariant: a record is deleted only if this node's durable snapshot is past the entry that wrote it, and does not refer to it. The state
+//! store also deletes replaced records that are newer than every snapshot, because a restart writes those again.
 
 use std::io;
 use std::ops::ControlFlow;

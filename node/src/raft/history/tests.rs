@@ -203,3 +203,26 @@ async fn frozen_pages_ignore_later_writes() {
     let keys: Vec<_> = puts.filter_map(|put| if let Op::Put { key, .. } = put { Some(key) } else { None }).collect();
     assert_eq!(keys, [on_disk(&[2, 2]), on_disk(&[2, 3])]);
 }
+
+#[tokio::test]
+async fn an_entry_whose_records_exceed_a_message_arrives_in_fragments() {
+    let leader = open(Arc::new(MemoryDisk::default()), 1).await;
+    let follower = open(Arc::new(MemoryDisk::default()), 1).await;
+    for key in 0..8 {
+        leader.buffer().push(2, HistoryWrite::Put { key: vec![2, key], value: vec![key; 5 << 20] });
+    }
+    leader.replica.pass(2);
+    leader.flush().await.expect("written");
+    let (page, next) = leader.page_for(follower.position().await).await.expect("a page");
+    let messages: Vec<Bytes> = fragments::split(page).collect();
+    assert!(messages.iter().all(|message| message.len() < crate::raft::MESSAGE_LIMIT));
+
+    follower.clone().receive(messages[0].clone()).await.expect("the first fragment");
+    assert!(follower.clone().receive(messages[2].clone()).await.is_err(), "a fragment is missing");
+    for message in messages {
+        assert_eq!(contents(&follower), []);
+        follower.clone().receive(message).await.expect("the next fragment");
+    }
+    assert_eq!(follower.position().await, next);
+    assert_eq!(contents(&follower), contents(&leader));
+}

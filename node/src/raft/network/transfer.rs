@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 use super::{Error, Peer, TargetStamp};
 use crate::raft::SNAPSHOT_HEADER;
 use crate::raft::history::catch_up::Position;
+use crate::raft::history::fragments;
 use crate::raft::store::snapshot_receiver::{Header, transfer_timeout};
 use crate::raft::store::snapshots::Data;
 use crate::raft::types::{Snapshot, TypeConfig, Vote};
@@ -118,12 +119,18 @@ impl Peer {
     }
 
     async fn store_history(&self, header: &Bytes, page: Bytes, option: &RPCOption) -> Result<HistoryStored, Error> {
+        // The node stores the whole page when it gets the last fragment.
         let time_limit = transfer_timeout(option.hard_ttl(), page.len() as u64);
-        let turn = self.peer_state.call_after_backoff(self.timings.replication_timeout).await;
-        let (turn, mut client) = (turn.ok_or_else(|| self.backing_off())?, self.client()?);
-        let chunk = SnapshotChunk { header: header.clone(), data: page, offset: 0 };
-        let answer = timeout(time_limit, client.store_history(chunk)).await;
-        Ok(self.outcome(turn, RPCTypes::InstallSnapshot, time_limit, answer)?.into_inner())
+        let mut stored = HistoryStored::default();
+        for data in fragments::split(page) {
+            let turn = self.peer_state.call_after_backoff(self.timings.replication_timeout).await;
+            let turn = turn.ok_or_else(|| self.backing_off())?;
+            let mut client = self.client()?;
+            let chunk = SnapshotChunk { header: header.clone(), data, offset: 0 };
+            let answer = timeout(time_limit, client.store_history(chunk)).await;
+            stored = self.outcome(turn, RPCTypes::InstallSnapshot, time_limit, answer)?.into_inner();
+        }
+        Ok(stored)
     }
 }
 

@@ -25,6 +25,9 @@ const MIN_PURGE_AGE: Duration = Duration::from_secs(10);
 /// proportion; otherwise a busy node with a large state would write snapshots without a pause.
 const REPLAY_BYTES: u64 = 32 << 20;
 
+/// Once this much of the offloaded records was loaded since the last snapshot, replaced records no longer wait for the next one.
+const OVERDUE_BYTES: u64 = 16 << 20;
+
 /// Whether the disk has free space for this many bytes.
 pub(crate) type HasFreeSpace = Box<dyn Fn(u64) -> bool + Send + Sync>;
 
@@ -42,6 +45,9 @@ pub(crate) struct Compactor {
 /// The entries since the last snapshot.
 #[derive(Default)]
 struct Replay {
+    /// The index of that snapshot.
+    after: u64,
+    loaded_bytes: u64,
     entries: u64,
     bytes: u64,
     takes: Duration,
@@ -88,6 +94,12 @@ impl Compactor {
     /// Counts the record of an offloaded session that an entry has loaded. Like the entry, it stays on disk until a snapshot.
     pub(crate) fn count_loaded(&mut self, bytes: usize) {
         self.replay.bytes += bytes as u64;
+        self.replay.loaded_bytes += bytes as u64;
+    }
+
+    /// The index of the last snapshot that was begun, if many records have been loaded since.
+    pub(crate) fn overdue_since(&self) -> Option<u64> {
+        (self.replay.loaded_bytes >= OVERDUE_BYTES).then_some(self.replay.after)
     }
 
     /// Records time spent applying entries.
@@ -120,7 +132,7 @@ impl Compactor {
 
     /// Records the start of a snapshot up to `index`. The previous one had `size` bytes.
     pub(crate) fn begin(&mut self, index: u64, size: u64, now: Instant) {
-        self.replay = Replay::default();
+        self.replay = Replay { after: index, ..Replay::default() };
         let RetainedEntries { after, since, bytes } = *self.retained.get_or_insert(RetainedEntries::after(index, now));
         // A follower that lacks more than these entries catches up faster from a snapshot.
         if self.weight(bytes) > self.settings.keep && bytes >= size && now >= since + MIN_PURGE_AGE {
@@ -131,7 +143,8 @@ impl Compactor {
 
     /// Resets the counters after installing a snapshot that ends at `index`.
     pub(crate) fn start_at(&mut self, index: u64, now: Instant) {
-        (self.retained, self.replay) = (Some(RetainedEntries::after(index, now)), Replay::default());
+        self.retained = Some(RetainedEntries::after(index, now));
+        self.replay = Replay { after: index, ..Replay::default() };
     }
 
     /// The number of entries that `bytes` counts as.

@@ -122,6 +122,11 @@ impl LogStore {
         Ok(LogStore { disk, writer, tail: Arc::new(Mutex::new(tail)) })
     }
 
+    /// Leaves the entries after `applied` until a leader has confirmed again that they are committed.
+    pub(super) fn defer_replay(&self, applied: Option<LogId>) {
+        lock(&self.tail).committed = applied;
+    }
+
     /// Subscribes to the state of free disk space.
     pub(crate) fn space(&self) -> watch::Receiver<Space> {
         self.writer.space()

@@ -15,13 +15,15 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use rekindle_statemachine::View;
+use rekindle_statemachine::apps::command::HistoryWrite;
+use rekindle_statemachine::apps::offloading::RecordId;
 use rekindle_statemachine::codec::DecodeError;
 use rekindle_statemachine::command::{Entry, Reply};
 use tokio::time::Instant;
 
 use super::compaction::Compactor;
 use super::level_check::SupportedLevel;
-use super::log_store::corrupt;
+use super::log_store::{LogStore, corrupt};
 use super::snapshot_receiver::Received;
 use super::snapshots::{Data, Snapshots};
 use crate::raft::history::HistoryStore;
@@ -31,6 +33,16 @@ use crate::raft::types::endpoints;
 use crate::raft::types::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig};
 use crate::runtime::threads::{TimeSlice, run_blocking, run_blocking_if_large};
 use crate::state::replica::Replica;
+
+/// The size of the entries that a restart reads at a time.
+const REPLAY_BATCH_BYTES: usize = 1 << 20;
+
+/// What happens if an entry needs a record of which this node has no intact copy.
+#[derive(Clone, Copy)]
+enum OnMissingRecord {
+    Fetch,
+    Stop,
+}
 
 /// The applied state as openraft sees it.
 pub(crate) struct StateStore {
@@ -104,28 +116,90 @@ impl StateStore {
         self.supported.entry(&command.bytes).map_err(|error| self.unreadable(error))
     }
 
-    async fn apply_one(&mut self, entry: LogEntry) -> io::Result<Reply> {
-        let index = entry.log_id.index;
-        self.compactor.count(if let EntryPayload::Normal(it) = &entry.payload { it.bytes.len() } else { 0 });
-        match entry.payload {
-            EntryPayload::Blank => {
-                self.replica.pass(index);
-                Ok(Reply::Done)
+    /// Restores the snapshot and applies the committed entries, before Raft starts.
+    ///
+    /// It stops at an entry whose record only a peer can supply. Until Raft runs, this node serves no records itself, so nodes that
+    /// restart together would otherwise wait for each other.
+    pub(in crate::raft) async fn recover(&mut self, log: &LogStore) -> io::Result<()> {
+        if let Some(Snapshot { meta, snapshot }) = self.snapshots.current()?
+            && meta.last_log_id.is_some()
+        {
+            self.install_snapshot(&meta, snapshot).await?;
+        }
+        let end = log.log_status().committed.map_or(0, |last| last.index + 1);
+        let began = std::time::Instant::now();
+        let mut slice = TimeSlice::begin();
+        loop {
+            let next = self.last_applied.map_or(0, |last| last.index + 1);
+            let entries = if next < end { log.read(next, end, REPLAY_BATCH_BYTES)? } else { Vec::new() };
+            // openraft reports a log that lacks committed entries.
+            if entries.first().is_none_or(|first| first.log_id.index != next) {
+                self.compactor.spend(began.elapsed());
+                return Ok(());
             }
-            EntryPayload::Normal(command) => {
-                let entry = run_blocking_if_large(command.bytes.len(), || self.decoded(&command))?;
-                let (needed, mut records) = (self.replica.state().records_for(&entry.command), Vec::new());
-                for id in needed {
-                    let (record, bytes) = self.records.require(id).await?;
-                    self.compactor.count_loaded(bytes);
-                    records.push(record);
+            for entry in entries {
+                if self.apply_one(entry, OnMissingRecord::Stop).await?.is_none() {
+                    log.defer_replay(self.last_applied);
+                    return Ok(());
                 }
-                Ok(run_blocking_if_large(command.bytes.len(), || self.replica.apply(index, &entry, records)))
+                self.history.flush_if_full().await?;
+                slice.yield_if_over().await;
             }
+        }
+    }
+
+    /// Returns `None` if it has stopped before the entry.
+    async fn apply_one(&mut self, entry: LogEntry, on_missing: OnMissingRecord) -> io::Result<Option<Reply>> {
+        let log_id = entry.log_id();
+        self.compactor.count(if let EntryPayload::Normal(it) = &entry.payload { it.bytes.len() } else { 0 });
+        let reply = match entry.payload {
+            EntryPayload::Blank => {
+                self.replica.pass(log_id.index);
+                Reply::Done
+            }
+            EntryPayload::Normal(command) => match self.apply_command(log_id.index, &command, on_missing).await? {
+                Some(reply) => reply,
+                None => return Ok(None),
+            },
             EntryPayload::Membership(membership) => {
-                self.membership = Membership::new(Some(entry.log_id), membership);
-                self.replica.name_nodes(index, endpoints(&self.membership));
-                Ok(Reply::Done)
+                self.membership = Membership::new(Some(log_id), membership);
+                self.replica.name_nodes(log_id.index, endpoints(&self.membership));
+                Reply::Done
+            }
+        };
+        self.last_applied = Some(log_id);
+        Ok(Some(reply))
+    }
+
+    async fn apply_command(
+        &mut self,
+        index: u64,
+        command: &LogCommand,
+        on_missing: OnMissingRecord,
+    ) -> io::Result<Option<Reply>> {
+        let entry = run_blocking_if_large(command.bytes.len(), || self.decoded(command))?;
+        let needed = self.replica.state().records_for(&entry.command);
+        let mut records = Vec::new();
+        for id in &needed {
+            let found = match on_missing {
+                OnMissingRecord::Fetch => Some(self.records.require(*id).await?),
+                OnMissingRecord::Stop => self.records.read_own(*id),
+            };
+            let Some((record, bytes)) = found else { return Ok(None) };
+            self.compactor.count_loaded(bytes);
+            records.push(record);
+        }
+        let reply = run_blocking_if_large(command.bytes.len(), || self.replica.apply(index, &entry, records));
+        self.delete_transient_records(index, &needed);
+        Ok(Some(reply))
+    }
+
+    /// A follower that catches up applies many entries before its next snapshot, and would keep every version of each record until then.
+    fn delete_transient_records(&self, index: u64, loaded: &[RecordId]) {
+        let Some(snapshot_index) = self.compactor.overdue_since() else { return };
+        for record in loaded {
+            if self.replica.state().apps().is_transient_record(snapshot_index, *record) {
+                self.replica.apps().history.push(index, HistoryWrite::Delete { key: record.key() });
             }
         }
     }
@@ -146,10 +220,8 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         let (begin, mut slice) = (std::time::Instant::now(), TimeSlice::begin());
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            let log_id = entry.log_id();
-            let reply = self.apply_one(entry).await?;
-            self.last_applied = Some(log_id);
-            if let Some(responder) = responder {
+            let reply = self.apply_one(entry, OnMissingRecord::Fetch).await?;
+            if let Some((responder, reply)) = responder.zip(reply) {
                 responder.send(reply);
             }
             self.history.flush_if_full().await?;

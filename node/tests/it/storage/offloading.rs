@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rekindle_node::{Disk, Durability, NodeConfig, Op, Table};
@@ -145,4 +147,47 @@ async fn a_session_whose_record_is_lost_stays_paused_until_it_is_found_or_termin
     control(&client, "found", v1::AppAction::Resume).await;
     assert_eq!(get(&client, "found").await.expect("the session").status(), v1::AppStatus::Queued);
     assert_eq!(input(&client, "found").await, b"a".repeat(10_000));
+}
+
+#[tokio::test]
+async fn a_node_starts_without_a_record_that_its_log_needs_and_fetches_it_later() {
+    let (disks, compacts) = (Disks::default(), Arc::new(AtomicBool::new(true)));
+    let (mounts, setting) = (disks.clone(), Arc::clone(&compacts));
+    let config = move |config| {
+        let config = NodeConfig { offload_after: Duration::ZERO, ..config };
+        if setting.load(Ordering::Relaxed) { compact_soon(config) } else { config }
+    };
+    let mut cluster = Cluster::start_in(3, config, move |id, _| mounts.mount(id));
+    let client = cluster.client();
+    deploy(&client).await;
+    add_paused(&client, "a", "session").await;
+    // A small record reaches the disk only with a snapshot.
+    await_records(&client, &disks, &[1, 2, 3], 1).await;
+    let offloaded = client.get_status(<_>::default()).await.expect("a status").last_log_index;
+    wait_until("the log to be purged", async || {
+        start(&client, "filler").await.expect("started");
+        disks.logs().values().all(|log| log.keys().next().is_some_and(|first| *first > offloaded)).then_some(())
+    })
+    .await;
+    compacts.store(false, Ordering::Relaxed);
+    for node in 1..=3 {
+        cluster.kill(node);
+        cluster.restart(node);
+    }
+
+    control(&client, "session", v1::AppAction::Resume).await;
+    // The mark of the last committed entry is stored after a delay.
+    let marks = || [1, 2].map(|node| disks.of(node).get(Table::Meta, b"committed").expect("a readable disk"));
+    for _ in 0..2 {
+        let before = marks();
+        wait_until("later commits to be stored", async || {
+            start(&client, "filler").await.expect("started");
+            marks().iter().zip(&before).all(|(now, before)| now != before).then_some(())
+        })
+        .await;
+    }
+    (1..=3).for_each(|node| cluster.kill(node));
+    (1..=2).for_each(|node| damage(&disks, node));
+    (1..=3).for_each(|node| cluster.restart(node));
+    assert_eq!(input(&client, "session").await, b"a".repeat(10_000));
 }

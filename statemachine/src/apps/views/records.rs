@@ -35,4 +35,9 @@ impl Apps {
         let is_covered = |(_, entry)| entry <= index || Mutant::RecordDeletedEarly.is_injected();
         split_record_key(key).is_some_and(is_covered) && self.record_at(key).is_none()
     }
+
+    /// Whether the record was written after the snapshot that ends at `snapshot_index`, and is already replaced. A restart would write it again.
+    pub fn is_transient_record(&self, snapshot_index: u64, record: RecordId) -> bool {
+        record.entry > snapshot_index && self.record_at(&record.key()).is_none()
+    }
 }
