@@ -44,7 +44,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "At its recent growth, the history fills its budget within three days, and the cluster then rejects new sessions"
+          summary: "At their recent growth, the stored sessions fill their budget within three days, and the cluster then rejects new sessions"
           description: "Raise `--history-budget`, shorten `keep`, or run `rekindle session delete --app APP`."
       - alert: RekindleUnfinishedSessionsFilling
         expr: max by (job) (rekindle_unfinished_bytes / rekindle_unfinished_limit_bytes) > 0.75

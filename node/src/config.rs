@@ -56,7 +56,7 @@ pub struct NodeConfig {
     pub highest_level: Level,
     /// Requests per second that this node accepts for each token.
     pub token_rate: NonZeroU32,
-    /// Bytes of finished sessions on disk above which this node, as the leader, rejects new sessions. `None` derives it from the
+    /// Bytes of stored sessions above which this node, as the leader, rejects new sessions. `None` derives it from the
     /// size of the disk.
     pub history_budget: Option<u64>,
     /// How long after its end this node, as the leader, moves an app session to the blob store. `None` leaves it on the nodes.

@@ -62,13 +62,13 @@ use crate::services::authorization::Admission;
 use crate::services::cluster::ClusterService;
 use crate::services::cluster::agents::AgentsService;
 use crate::services::cluster::identity::{self as introductions, IdentityService};
-use crate::services::cluster::keys;
 use crate::services::cluster::observer::{Observed, Observer};
+use crate::services::cluster::{keys, replication};
 use crate::services::reflection;
 use crate::services::relay::Relay;
 use crate::services::replies::Reviewed;
 use crate::services::server::{ServerSecurity, ServerTask, serve};
-use crate::state::history_budget::HistoryBudget;
+use crate::state::capacity::Capacity;
 use crate::state::hub::Hub;
 use crate::state::metrics::MeasuredDisk;
 use crate::state::replica::Replica;
@@ -177,7 +177,7 @@ where
     E: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
 {
     check(&config)?;
-    let Storage { disk, free_space, limits, reserve, history_budget, was_plain } = open_storage(&config, &environment)?;
+    let Storage { disk, free_space, limits, reserve, capacity, was_plain } = open_storage(&config, &environment)?;
     let folder = environment.disk.is_none().then(|| config.data_dir.clone());
     let (space_tx, space) = watch::channel(Space::Enough);
     let recovery = |reason: String| StartError::Recovery { id: config.id, reason };
@@ -208,7 +208,9 @@ where
     drop(disk);
     let tasks = TaskTracker::new();
     if let Some(free_space) = free_space {
-        let watching = free_space::watch(free_space, limits, reserve, Arc::new(space_tx));
+        let capacity = capacity.clone();
+        let note_free = move |bytes| capacity.set_free_bytes(bytes);
+        let watching = free_space::watch(free_space, limits, reserve, Arc::new(space_tx), note_free);
         tasks.spawn(stop.clone().run_until_cancelled_owned(watching));
     }
     let run = |task: BoxFuture<'static, ()>| drop(tasks.spawn(stop.clone().run_until_cancelled_owned(task)));
@@ -227,7 +229,7 @@ where
     let rate_limiter = RateLimiter::new(config.token_rate);
     let admission =
         Arc::new(Admission { guard, consensus: consensus.clone(), replica: Arc::clone(&replica), rate_limiter });
-    let observed = Arc::new(Observed::new(consensus.clone(), replica, leases, history_budget, &config.data_dir));
+    let observed = Arc::new(Observed::new(consensus.clone(), replica, leases, capacity, &config.data_dir));
     if was_plain {
         run(Box::pin(keys::warn_if_upgrading(Arc::clone(&observed))));
     }
@@ -319,7 +321,7 @@ struct Storage {
     free_space: Option<Arc<dyn FreeSpace>>,
     limits: Limits,
     reserve: Option<Arc<Reserve>>,
-    history_budget: HistoryBudget,
+    capacity: Capacity,
     /// Whether this start has encrypted it.
     was_plain: bool,
 }
@@ -332,7 +334,7 @@ fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storag
             free_space: environment.free_space.clone(),
             limits,
             reserve: None,
-            history_budget: HistoryBudget { configured: config.history_budget, disk_bytes: 0 },
+            capacity: Capacity::new(config.history_budget, 0, limits.low),
             was_plain: false,
         });
     }
@@ -353,15 +355,8 @@ fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storag
         tracing::warn!(id = %config.id, words, "the previous run of this node exited unexpectedly");
     }
     exit::set_exit_reason_file(reserve.handle().map_err(io)?);
-    let history_budget = HistoryBudget { configured: config.history_budget, disk_bytes: volume.total };
-    Ok(Storage {
-        disk,
-        free_space: Some(free_space),
-        limits,
-        reserve: Some(Arc::new(reserve)),
-        history_budget,
-        was_plain,
-    })
+    let capacity = Capacity::new(config.history_budget, volume.total, limits.low);
+    Ok(Storage { disk, free_space: Some(free_space), limits, reserve: Some(Arc::new(reserve)), capacity, was_plain })
 }
 
 /// The Raft service, which `gate` closes until this node belongs to a cluster.
@@ -415,7 +410,7 @@ fn services(
         levels: Arc::clone(&levels),
         admission: admission.clone(),
         observer: Observer::of(observed),
-        history_budget: observed.history_budget,
+        capacity: observed.capacity.clone(),
         embedded_workers: config.embedded_workers,
         archive_after: config.archive_after,
         offload_after: config.offload_after,
@@ -444,12 +439,7 @@ fn services(
         participation,
     };
     if !is_simulated() {
-        let (consensus, applied) = (consensus.clone(), cluster.replica.applied());
-        let indexes = move || (*applied.borrow(), consensus.progress().snapshot);
-        tasks.spawn(stop.clone().run_until_cancelled_owned(memory::trim_at_rest(indexes)));
-        tasks.spawn(
-            stop.clone().run_until_cancelled_owned(keys::follow_peers(Arc::clone(observed), peer_client.clone())),
-        );
+        spawn_monitors(observed, peer_client, tasks, stop);
     }
     let routes = reflection::add(Routes::new(health_service.max_decoding_message_size(MAX_HEALTH_REQUEST_BYTES)));
     add_applications(routes, &cluster, relay, tasks)
@@ -467,6 +457,18 @@ fn services(
             relay.around(AgentsServer::new(agents).max_decoding_message_size(MESSAGE_LIMIT)),
             guard,
         ))
+}
+
+/// Starts the tasks that follow the process's memory and the other nodes.
+fn spawn_monitors(node: &Arc<Observed>, peer_client: &PeerInfoClient, tasks: &TaskTracker, stop: &CancellationToken) {
+    let run = |task: BoxFuture<'static, ()>| drop(tasks.spawn(stop.clone().run_until_cancelled_owned(task)));
+    let consensus = node.consensus.clone();
+    let applied = node.replica.applied();
+    let capacity = node.capacity.clone();
+    run(Box::pin(memory::trim_at_rest(move || (*applied.borrow(), consensus.progress().snapshot))));
+    run(Box::pin(memory::follow_limit(move |bytes| capacity.set_memory_bytes(bytes))));
+    run(Box::pin(keys::follow_peers(Arc::clone(node), peer_client.clone())));
+    run(Box::pin(replication::watch(Arc::clone(node))));
 }
 
 /// The services of applications, with the leader's scheduler behind them.

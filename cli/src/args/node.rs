@@ -102,7 +102,7 @@ pub(crate) struct NodeStart {
     /// Rate limit for each token, in requests per second; excess requests are rejected and can be retried
     #[arg(long, value_name = "N", default_value_t = NodeConfig::TOKEN_RATE)]
     pub(crate) token_rate: NonZeroU32,
-    /// Reject new sessions while the history of finished ones takes more than this on each node's disk; by default half of the disk
+    /// Reject new sessions while the finished and unfinished ones take more than this on each node's disk; by default half of the disk
     #[arg(long, value_name = "SIZE", value_parser = rekindle_files::parse_size)]
     pub(crate) history_budget: Option<u64>,
     /// Move the details of app sessions to the agents' blob store this long after they finish; by default they stay on the nodes

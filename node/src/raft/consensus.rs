@@ -21,6 +21,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{BasicNode, ReadPolicy};
 use rekindle_proto::status::RequestError;
+use rekindle_statemachine::apps::command::{Action, AppCommand};
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{NodeId, RequestId};
@@ -50,6 +51,18 @@ use crate::storage::free_space::Space;
 /// This many commands in one batch cost a node as much as a single command in its own call, so they weigh as one in the
 /// admission queue.
 const COMMANDS_PER_WEIGHT: usize = 3;
+
+/// Whether a node accepts the command although its disk is nearly full.
+fn frees_space(command: &Command) -> bool {
+    fn removes(command: &AppCommand) -> bool {
+        match command {
+            AppCommand::Operate(_, command) => removes(command),
+            AppCommand::Control { action: Action::Terminate | Action::Delete, .. } => true,
+            _ => false,
+        }
+    }
+    matches!(command, Command::App(command) if removes(command))
+}
 
 /// A handle to Raft. Cheap to clone.
 #[derive(Clone)]
@@ -274,7 +287,10 @@ impl Consensus {
         &self,
         commands: Vec<(Option<RequestId>, Command)>,
     ) -> Result<(Vec<LogCommand>, Option<Hold>), RequestError> {
-        self.takes_work()?;
+        let is_low = matches!(*self.log.space().borrow(), Space::Low { .. });
+        if !(is_low && commands.iter().all(|(_, command)| frees_space(command))) {
+            self.takes_work()?;
+        }
         if commands.iter().any(|(_, command)| matches!(command, Command::App(_))) {
             self.await_clock().await?;
             self.check_records(&commands).await?;

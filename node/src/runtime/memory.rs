@@ -56,6 +56,14 @@ fn resident_mib() -> u64 {
     rekindle_os::extensions::resident_bytes().unwrap_or(0) >> 20
 }
 
+/// Passes on the memory that this process may use. An operator can change that while it runs.
+pub(crate) async fn follow_limit(note: impl Fn(u64)) {
+    loop {
+        note(rekindle_os::extensions::memory_limit().unwrap_or(u64::MAX));
+        tick(CHECK_INTERVAL).await;
+    }
+}
+
 pub(crate) async fn trim_at_rest(indexes: impl Fn() -> Indexes) {
     let mut trimmer = Trimmer::new(resident_mib());
     loop {

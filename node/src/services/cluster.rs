@@ -6,6 +6,7 @@ pub(super) mod history;
 pub(crate) mod identity;
 pub(crate) mod keys;
 pub(crate) mod observer;
+pub(crate) mod replication;
 pub(super) mod status;
 pub(super) mod tokens;
 mod verdict;
@@ -31,7 +32,7 @@ use crate::membership::members::Members;
 use crate::membership::participation::ClusterIdentity;
 use crate::raft::consensus::Consensus;
 use crate::raft::consensus::submission::Committed;
-use crate::state::history_budget::HistoryBudget;
+use crate::state::capacity::Capacity;
 use crate::state::hub::Hub;
 use crate::state::replica::Replica;
 
@@ -77,7 +78,7 @@ pub(crate) struct ClusterService {
     pub(crate) admission: Arc<Admission>,
     pub(crate) observer: Observer,
     /// New sessions are rejected while the history is larger.
-    pub(crate) history_budget: HistoryBudget,
+    pub(crate) capacity: Capacity,
     /// The age at which finished sessions move to the blob store.
     pub(crate) archive_after: Option<Duration>,
     /// How long a session waits before it is offloaded.

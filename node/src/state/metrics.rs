@@ -14,19 +14,18 @@ use futures::future::BoxFuture;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::AppEffect;
-use rekindle_statemachine::apps::limits::LIVE_BYTES;
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::events::EmittedEvent;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::recovery::{Record, Stage};
 use tokio::sync::watch;
 
-use super::history_budget::HistoryBudget;
+use super::capacity::{Capacity, stored_bytes};
 use crate::state::app_metrics::AppMetrics;
 use crate::state::leadership::{Leadership, Progress};
 use crate::state::session_metrics::SessionMetrics;
@@ -83,6 +82,7 @@ struct Gauges {
     sessions: Gauge,
     app_sessions: Family<Labels, Gauge>,
     unfinished_bytes: Gauge,
+    unfinished_limit_bytes: Gauge,
     offloaded_sessions: Gauge,
     history_sessions: Gauge,
     history_bytes: Gauge,
@@ -116,6 +116,7 @@ pub(crate) struct GaugeValues {
 pub(crate) struct AppFigures {
     by_status: [(&'static str, u64); 4],
     unfinished_bytes: u64,
+    unfinished_limit_bytes: u64,
     offloaded_sessions: u64,
     history_sessions: u64,
     history_bytes: u64,
@@ -123,7 +124,7 @@ pub(crate) struct AppFigures {
 }
 
 impl AppFigures {
-    pub(crate) fn of(state: &StateMachine, budget: HistoryBudget) -> Self {
+    pub(crate) fn of(state: &StateMachine, capacity: &Capacity) -> Self {
         let (index, history) = (state.app_index(), state.apps().history());
         let running: usize = index.hosts().map(|host| index.load(host)).sum();
         let queued = index.ready().map(|(_, ready)| ready.len()).sum::<usize>()
@@ -131,16 +132,14 @@ impl AppFigures {
         let waiting = (state.apps().unfinished() - running - queued) as u64 - index.paused();
         let by_status =
             [("running", running as u64), ("queued", queued as u64), ("paused", index.paused()), ("waiting", waiting)];
-        let (history_sessions, history_bytes) = (history.count(), history.bytes());
-        let history_budget_bytes = budget.bytes(history);
-        let (unfinished_bytes, offloaded_sessions) = (index.bytes(), state.apps().offloaded() as u64);
         AppFigures {
             by_status,
-            unfinished_bytes,
-            offloaded_sessions,
-            history_sessions,
-            history_bytes,
-            history_budget_bytes,
+            unfinished_bytes: index.bytes(),
+            unfinished_limit_bytes: capacity.unfinished_limit_bytes(),
+            offloaded_sessions: state.apps().offloaded() as u64,
+            history_sessions: history.count(),
+            history_bytes: stored_bytes(state),
+            history_budget_bytes: capacity.budget_bytes(state),
         }
     }
 }
@@ -193,12 +192,12 @@ impl Metrics {
         let help = "Estimated memory of the unfinished application sessions, without the offloaded journals";
         r.register("unfinished_bytes", help, gauges.unfinished_bytes.clone());
         let help = "Size of the unfinished sessions at which the cluster rejects new ones";
-        r.register("unfinished_limit_bytes", help, ConstGauge::new(gauge(LIVE_BYTES)));
+        r.register("unfinished_limit_bytes", help, gauges.unfinished_limit_bytes.clone());
         let help = "Unfinished application sessions whose journals are on disk";
         r.register("offloaded_sessions", help, gauges.offloaded_sessions.clone());
         r.register("history_sessions", "Finished sessions on disk", gauges.history_sessions.clone());
-        r.register("history_bytes", "Size of the finished sessions on disk", gauges.history_bytes.clone());
-        let help = "Size of the history at which this node, as the leader, rejects new sessions";
+        r.register("history_bytes", "Size of all stored sessions, finished or not", gauges.history_bytes.clone());
+        let help = "Size of the stored sessions at which this node, as the leader, rejects new sessions";
         r.register("history_budget_bytes", help, gauges.history_budget_bytes.clone());
         r.register("takes_work", "0 while the disk is nearly full, or hangs", gauges.takes_work.clone());
         let help = "Time since an agent renewed its lease; reported by the leader";
@@ -337,6 +336,7 @@ impl Metrics {
             gauges.app_sessions.get_or_create(&[("status", status.to_owned())]).set(gauge(count));
         }
         gauges.unfinished_bytes.set(gauge(values.apps.unfinished_bytes));
+        gauges.unfinished_limit_bytes.set(gauge(values.apps.unfinished_limit_bytes));
         gauges.offloaded_sessions.set(gauge(values.apps.offloaded_sessions));
         gauges.history_sessions.set(gauge(values.apps.history_sessions));
         gauges.history_bytes.set(gauge(values.apps.history_bytes));

@@ -1,6 +1,6 @@
 //! Monitors free disk space.
 //!
-//! Below the low limit, a node accepts no new work and transfers its leadership. Below the critical limit, it also
+//! Below the low limit, a node accepts only the commands that free space, and transfers its leadership. Below the critical limit, it also
 //! rejects the leader's entries. Votes and log metadata are small and still written, so the node remains a responsive
 //! member. It recovers automatically once space is freed.
 
@@ -110,12 +110,13 @@ impl Space {
     }
 }
 
-/// Polls free space while there are subscribers, publishes changes, and maintains the reserve.
+/// Polls free space while there are subscribers, publishes changes, and maintains the reserve. `note_free` gets each measurement.
 pub(crate) async fn watch(
     source: Arc<dyn FreeSpace>,
     limits: Limits,
     reserve: Option<Arc<Reserve>>,
     space_tx: Arc<watch::Sender<Space>>,
+    note_free: impl Fn(u64),
 ) {
     let mut reserved = false;
     loop {
@@ -126,6 +127,7 @@ pub(crate) async fn watch(
             Ok(Ok(volume)) => {
                 reserved = reserved || take(reserve.as_ref(), volume, limits);
                 change(&space_tx, volume.free, limits);
+                note_free(volume.free);
             }
             Ok(Err(error)) => tracing::debug!(%error, "cannot determine the free disk space"),
             Err(_) => return,

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::SealFlags;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::net::{RecvFlags, SendFlags};
+use rustix::process::{Resource, getrlimit};
 
 /// Whether a nice value belongs to a thread, and not to its whole process.
 pub const HAS_THREAD_PRIORITIES: bool = true;
@@ -55,10 +56,33 @@ pub fn watch_removals(directory: &Path) -> io::Result<OwnedFd> {
     Ok(events)
 }
 
+/// The least of the host's memory, the limits of this process's cgroups, and its own limits of data and address space.
+pub fn memory_limit() -> Option<u64> {
+    let host = crate::read_proc("/proc/meminfo").ok().and_then(|text| bytes_in(&text, "MemTotal:"));
+    let own = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
+    let groups = crate::read_proc("/proc/self/cgroup").unwrap_or_default();
+    let of_groups = groups.lines().filter_map(|line| match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+        [_, "", path] => cgroup_limit("/sys/fs/cgroup", path, "memory.max"),
+        [_, "memory", path] => cgroup_limit("/sys/fs/cgroup/memory", path, "memory.limit_in_bytes"),
+        _ => None,
+    });
+    own.into_iter().flatten().chain(of_groups).chain(host).min()
+}
+
+/// The least number in this file of a cgroup and its ancestors.
+fn cgroup_limit(root: &str, group: &str, file: &str) -> Option<u64> {
+    let read = |group: &Path| fs::read_to_string(Path::new(root).join(group).join(file)).ok()?.trim().parse().ok();
+    Path::new(group.trim_start_matches('/')).ancestors().filter_map(read).min()
+}
+
 /// This process's resident memory, without mapped files.
 pub fn resident_bytes() -> Option<u64> {
-    let status = crate::read_proc("/proc/self/status").ok()?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next())?;
+    bytes_in(&crate::read_proc("/proc/self/status").ok()?, "RssAnon:")
+}
+
+/// Reads a line such as `MemTotal: 1024 kB`.
+fn bytes_in(text: &str, name: &str) -> Option<u64> {
+    let kib = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next())?;
     Some(kib.parse::<u64>().ok()? << 10)
 }
 

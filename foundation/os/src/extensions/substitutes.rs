@@ -40,6 +40,10 @@ pub fn watch_removals(_directory: &Path) -> io::Result<OwnedFd> {
     Err(ErrorKind::Unsupported.into())
 }
 
+pub fn memory_limit() -> Option<u64> {
+    None
+}
+
 pub fn resident_bytes() -> Option<u64> {
     None
 }

@@ -225,7 +225,7 @@ impl v1::applications_server::Applications for AppsService {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         let (request_id, signal) = signals::for_start(&request)?;
         let (id, input) = (SessionId(request.id), convert::payload(request.input));
-        self.cluster.check_history_budget(&id.0)?;
+        self.cluster.check_capacity(&id.0)?;
         let run = Some(&request.run_registration).filter(|registration| !registration.is_empty());
         let pin = run.map(|run| runs::pin(&self.cluster, &caller, run, &id)).transpose()?;
         let binding = Binding { pin, ..Binding::default() };
@@ -432,7 +432,7 @@ impl v1::applications_server::Applications for AppsService {
         // Agents trust journals as they trust code, so this takes the permission to deploy the app.
         caller.check_app_access(&request.app)?;
         caller.refuse_worker("start a session from a snapshot")?;
-        self.cluster.check_history_budget(&request.id)?;
+        self.cluster.check_capacity(&request.id)?;
         let prefixes = (caller.access()?.apps, session_prefix(&self.cluster, &caller)?);
         let commit = |mut restore: Restore| {
             (restore.saved.apps, restore.saved.sessions) = prefixes;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::command::AppCommand;
-use rekindle_statemachine::apps::limits::LIVE_BYTES;
 use rekindle_statemachine::apps::offloading::lost_record;
 use rekindle_statemachine::apps::revision::Revision;
 use rekindle_statemachine::apps::{Apps, SessionRef};
@@ -18,8 +17,8 @@ use crate::runtime::clock::millis;
 use crate::runtime::threads::run_blocking;
 use crate::services::cluster::ClusterService;
 
-/// From this estimate of the unfinished sessions' memory on, a session waits at most [`SHORT_DELAY`].
-const SHORTAGE_BYTES: u64 = LIVE_BYTES / 4;
+/// Once the unfinished sessions take this fraction of their memory limit, a session waits at most [`SHORT_DELAY`].
+const SHORTAGE_DIVISOR: u64 = 4;
 const SHORT_DELAY: Duration = Duration::from_secs(1);
 /// The sessions are scanned this many times per delay, within the following bounds.
 const SCANS_PER_DELAY: u32 = 4;
@@ -73,7 +72,8 @@ pub(super) async fn run(cluster: &ClusterService) {
             let state = cluster.replica.state();
             let has_work =
                 state.level().has(Feature::Offloading) && state.apps().unfinished() > state.apps().offloaded();
-            (has_work.then(|| state.apps().clone()), state.app_index().bytes() >= SHORTAGE_BYTES)
+            let is_short = state.app_index().bytes() >= cluster.capacity.unfinished_limit_bytes() / SHORTAGE_DIVISOR;
+            (has_work.then(|| state.apps().clone()), is_short)
         };
         let delay = if is_short { cluster.offload_after.min(SHORT_DELAY) } else { cluster.offload_after };
         let (started, app_time) = (Instant::now(), cluster.replica.now());

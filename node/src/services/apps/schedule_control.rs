@@ -64,7 +64,7 @@ pub(super) async fn control<F: Future<Output = Result<AppReply, RequestError>>>(
             state.apps().find(&id).is_none()
                 && cluster.consensus.history().find(state.apps(), &id).map_err(unreadable)?.is_none()
         } else {
-            cluster.check_history_budget(&id.0)?;
+            cluster.check_capacity(&id.0)?;
             let action = ScheduleAction::Start { id: id.clone(), seed: rand::random(), apps: apps.clone() };
             commit(action).await? == AppReply::Started { created: true }
         };

@@ -5,6 +5,7 @@
 //! All work is derived from the state, so the next leader finishes anything that this one leaves undone.
 
 pub(crate) mod children;
+mod loading;
 pub(super) mod placement;
 mod spreading;
 
@@ -25,6 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use self::children::SizedChild;
+use self::loading::Loading;
 use self::placement::Placement;
 use super::archive;
 use super::schedules::{Times, blocker, session_id};
@@ -38,15 +40,17 @@ use crate::state::app_hub::Offer;
 const BATCH: usize = 256;
 /// Waiting sessions that a round tries to place per revision with placement constraints. Small, because such a backlog can last for days.
 const BACKLOG_BATCH: usize = 64;
-/// Waiting sessions of one revision that a round passes over because their workflow lacks an attached worker.
+/// Waiting sessions of one revision that a round passes over because they lack an attached worker, or the memory to be loaded.
 const MAX_UNSERVED: usize = 16_384;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const SHORTAGE_CHECK_MS: u64 = 1_000;
 const MAX_SLEEP_MS: u64 = 3_600_000;
 
 pub(crate) struct Scheduler {
     cluster: ClusterService,
-    is_history_full: bool,
+    is_full: bool,
+    loading: Loading,
     /// By revision and schedule: the last tick, and the one after it.
     ticks: BTreeMap<(RevisionId, usize), (EntryTime, Option<EntryTime>)>,
     /// When `ticks` is computed again, because the zone files may have been updated.
@@ -60,7 +64,8 @@ impl Scheduler {
     pub(crate) fn new(cluster: ClusterService) -> Self {
         Scheduler {
             cluster,
-            is_history_full: false,
+            is_full: false,
+            loading: Loading::default(),
             ticks: BTreeMap::new(),
             ticks_expire: EntryTime(0),
             quarantine: Quarantine::default(),
@@ -129,7 +134,8 @@ impl Scheduler {
         hosts: Vec<Offer>,
         now: EntryTime,
     ) -> (Vec<AppCommand>, Option<EntryTime>) {
-        let mut commands = wakes_on(state, hosts, now);
+        self.loading.begin_round(state.apps(), self.cluster.capacity.wake_budget_bytes());
+        let mut commands = wakes_on(state, hosts, &mut self.loading, now);
         commands.extend(self.plan_vacated(state));
         let takeovers = state
             .apps()
@@ -139,13 +145,17 @@ impl Scheduler {
             takeovers.chain(self.quarantine.remaining_ms()).min().map(|rest| EntryTime(now.0.saturating_add(rest)));
         let next_expiry = state.apps().history().next_expiry();
         commands.extend(next_expiry.filter(|at| *at <= now).map(|_| AppCommand::Expire));
-        let is_full = state.apps().history().bytes() >= self.cluster.history_budget.bytes(state.apps().history());
-        if is_full && !self.is_history_full {
-            tracing::warn!("the history has reached `--history-budget`: no session starts, also not from a schedule");
+        let shortage = self.cluster.capacity.shortage(state);
+        if let Some(shortage) = shortage.filter(|_| !self.is_full) {
+            tracing::warn!(cause = shortage.cause(), "no session starts, also not from a schedule");
         }
-        self.is_history_full = is_full;
-        // While the history is full, schedules do not fire, and their ticks count as missed.
-        let next_tick = if is_full { None } else { self.plan_ticks(state, now, &mut commands) };
+        self.is_full = shortage.is_some();
+        // Meanwhile schedules do not fire, and their ticks count as missed. Space can become free without an entry.
+        let next_tick = if self.is_full {
+            Some(EntryTime(now.0.saturating_add(SHORTAGE_CHECK_MS)))
+        } else {
+            self.plan_ticks(state, now, &mut commands)
+        };
         let next_timer = state.app_index().next_due();
         (commands, [next_timer, next_expiry, next_tick, next_vacated].into_iter().flatten().min())
     }
@@ -229,14 +239,15 @@ async fn start_children(cluster: ClusterService, children: Vec<SizedChild>) {
 ///
 /// The agents in `hosts` are assumed to satisfy every resource demand.
 pub fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppCommand> {
-    wakes_on(state, hosts.into_iter().map(|host| Offer { host, resources: None, services: None }).collect(), now)
+    let offers = hosts.into_iter().map(|host| Offer { host, resources: None, services: None }).collect();
+    wakes_on(state, offers, &mut Loading::unlimited(), now)
 }
 
 fn is_attached(state: &StateMachine, session: Generation) -> bool {
     state.apps().session(session).is_some_and(|session| state.apps().spec_of(session).is_attached())
 }
 
-fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppCommand> {
+fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, loading: &mut Loading, now: EntryTime) -> Vec<AppCommand> {
     let (apps, index) = (state.apps(), state.app_index());
     let mut due: BTreeSet<Generation> =
         index.due().take_while(|(at, _)| *at <= now).map(|(_, session)| session).take(BATCH).collect();
@@ -254,8 +265,13 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppC
     let has_runs = index.bound().any(|(binding, _)| binding.holder().is_some());
     let mut ready: BTreeSet<Generation> = BTreeSet::new();
     for (id, waiting) in index.ready().filter(|_| placement.has_capacity()) {
+        // Small sessions pass the large ones that wait for memory.
+        let may_load = |session: &&Generation| {
+            loading.has_capacity() || apps.session(**session).is_some_and(|it| loading.admits(it))
+        };
+        let waiting = waiting.iter().take(MAX_UNSERVED).filter(may_load);
         let Some(revision) = apps.revision(id).filter(|revision| revision.spec.is_attached()) else {
-            ready.extend(waiting.iter().take(front(id)));
+            ready.extend(waiting.take(front(id)));
             continue;
         };
         let mut served = BTreeMap::new();
@@ -267,16 +283,16 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppC
             })
         };
         if has_runs || revision.spec.protocols().any(|spec| placement.serves(spec, &Binding::default())) {
-            ready.extend(waiting.iter().take(MAX_UNSERVED).filter(is_served).take(front(id)));
+            ready.extend(waiting.filter(is_served).take(front(id)));
         }
     }
     // Running sessions with unplaced seats take priority over waiting sessions.
     let incomplete = index.unplaced().take(BACKLOG_BATCH).filter_map(|session| apps.session(session));
     let mut commands: Vec<_> = incomplete.filter_map(|session| placement.spread(session)).collect();
     let mut wake = |session: Generation, only_with_host: bool| {
-        let host = match apps.session(session) {
-            Some(session) if apps.spec_of(session).spread.is_none() => placement.place(session),
-            Some(session) if only_with_host => return placement.spread(session),
+        let host = match apps.session(session).filter(|it| loading.admits(it)) {
+            Some(it) if apps.spec_of(it).spread.is_none() => placement.place(it).inspect(|_| loading.count(it)),
+            Some(it) if only_with_host => return placement.spread(it).inspect(|_| loading.count(it)),
             _ => None,
         };
         (host.is_some() || !only_with_host).then_some(AppCommand::Wake { session, host })

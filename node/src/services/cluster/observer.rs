@@ -17,6 +17,7 @@ use rekindle_statemachine::events::{EmittedEvent, SessionEventKind};
 use tokio::time::Instant;
 
 use super::keys::{self, PeerKeys};
+use super::replication::ReplicationWatch;
 use super::verdict::{self, CommitWatch};
 use crate::leases::Leases;
 use crate::raft::consensus::Consensus;
@@ -24,7 +25,7 @@ use crate::raft::consensus::inspection::{LoggedEntry, RaftStatus};
 use crate::services::apps::sessions::search::open_steps_by_app;
 use crate::services::apps::workers::status::apps_without_workers;
 use crate::state::app_metrics::retry_candidates;
-use crate::state::history_budget::HistoryBudget;
+use crate::state::capacity::Capacity;
 use crate::state::journal::{Compacted, Event};
 use crate::state::metrics::{AppFigures, GaugeValues};
 use crate::state::replica::Replica;
@@ -37,9 +38,10 @@ pub(crate) struct Observed {
     pub(crate) consensus: Consensus,
     pub(crate) replica: Arc<Replica>,
     pub(crate) leases: Arc<Leases>,
-    pub(crate) history_budget: HistoryBudget,
+    pub(crate) capacity: Capacity,
     pub(super) data_dir: PathBuf,
     pub(super) commits: CommitWatch,
+    pub(super) replication: ReplicationWatch,
     pub(super) peer_keys: PeerKeys,
 }
 
@@ -65,7 +67,7 @@ impl Observed {
         consensus: Consensus,
         replica: Arc<Replica>,
         leases: Arc<Leases>,
-        history_budget: HistoryBudget,
+        capacity: Capacity,
         data_dir: &Path,
     ) -> Self {
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
@@ -73,9 +75,10 @@ impl Observed {
             consensus,
             replica,
             leases,
-            history_budget,
+            capacity,
             data_dir,
             commits: CommitWatch::default(),
+            replication: ReplicationWatch::default(),
             peer_keys: PeerKeys::default(),
         }
     }
@@ -111,7 +114,7 @@ impl Observer {
     /// The node's metrics in the Prometheus text format; empty once it has stopped.
     pub fn metrics(&self) -> String {
         let Some(observed) = self.0.upgrade() else { return String::new() };
-        let Observed { consensus, replica, leases, history_budget, .. } = &*observed;
+        let Observed { consensus, replica, leases, capacity, .. } = &*observed;
         // These metrics are also updated while entries are applied.
         let (now, of_sessions) = (replica.now(), replica.metrics().sessions());
         let leads = consensus.leading().is_ok();
@@ -122,7 +125,7 @@ impl Observer {
         let (applied, view, apps, active) = replica.with_state(|state, applied| {
             of_sessions.observe(state, now);
             replica.metrics().apps().observe(state, &stranded, &unserved);
-            (applied, state.view(), AppFigures::of(state, *history_budget), retry_candidates(state))
+            (applied, state.view(), AppFigures::of(state, capacity), retry_candidates(state))
         });
         replica.metrics().apps().observe_retries(view.apps(), &active, now);
         // A node that cannot read its history reports that itself.

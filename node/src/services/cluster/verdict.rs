@@ -13,8 +13,10 @@ use tokio::time::Instant;
 
 use super::keys;
 use super::observer::Observed;
+use super::replication::STUCK_AFTER;
 use crate::raft::consensus::Member;
 use crate::services::apps::workers::status::apps_without_workers;
+use crate::state::capacity::Shortage;
 
 /// A node that has been silent for this long is absent. A busy one may miss several heartbeats.
 const ABSENT_AFTER: Duration = Duration::from_secs(3);
@@ -23,13 +25,15 @@ const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// How many apps a problem names.
 const NAMED_APPS: usize = 5;
 /// The codes of all problems.
-pub(super) const CODES: [&str; 9] = [
+pub(super) const CODES: [&str; 11] = [
     "no_quorum",
     "disk",
     "commits_stalled",
     "history_full",
+    "memory_full",
     "no_agent",
     "node_absent",
+    "node_stuck",
     "mixed_keys",
     "workers_absent",
     "service_outdated",
@@ -87,6 +91,8 @@ pub(super) fn verdict(node: &Observed, caller: Option<&Access>) -> v1::ClusterVe
             let hint = format!("start it, or run `rekindle cluster replace {}` if its disk is lost", member.id);
             warning("node_absent", format!("node {} at {} does not answer", member.id, member.endpoint), &hint)
         }));
+        let is_stuck = |it: &&Member| it.voter && !is_absent(it) && node.replication.is_stuck(it.id, it.matched, now);
+        problems.extend(members.iter().filter(is_stuck).map(node_stuck));
         problems.extend(keys::mismatch(&keys::processes(node)).map(|(text, hint)| warning("mixed_keys", text, hint)));
     }
     // Without a quorum, the leases of healthy agents expire too.
@@ -96,14 +102,23 @@ pub(super) fn verdict(node: &Observed, caller: Option<&Access>) -> v1::ClusterVe
     v1::ClusterVerdict { problems }
 }
 
+fn node_stuck(member: &Member) -> v1::ClusterProblem {
+    let Member { id, endpoint, .. } = member;
+    let text = format!("node {id} at {endpoint} answers, but has stored no entry for {} s", STUCK_AFTER.as_secs());
+    let hint =
+        "it may be receiving a large snapshot; otherwise check its disk and its log, and stop no other node meanwhile";
+    warning("node_stuck", text, hint)
+}
+
 /// What keeps sessions from starting or running although the nodes can commit.
 fn of_sessions(node: &Observed, caller: Option<&Access>, leads: bool, now: Instant) -> Vec<v1::ClusterProblem> {
     let (mut problems, view) = (Vec::new(), node.replica.view());
-    let history = view.apps().history();
-    if history.bytes() >= node.history_budget.bytes(history) {
-        let hint = "raise `--history-budget` on the nodes, or run `rekindle session delete --app APP`";
-        problems.push(outage("history_full", "the history has reached its budget, so new sessions are rejected", hint));
-    }
+    // Only the leader's own disk and memory decide whether a session starts.
+    let shortage = node.capacity.shortage(&node.replica.state());
+    problems.extend(shortage.filter(|it| leads || matches!(it, Shortage::Budget { .. })).map(|shortage| {
+        let code = if matches!(shortage, Shortage::Memory { .. }) { "memory_full" } else { "history_full" };
+        outage(code, &format!("new sessions are rejected: {}", shortage.cause()), shortage.hint())
+    }));
     let live: Vec<_> = view.agents().filter(|it| !node.leases.is_over(&(it.id.clone(), it.instance), now)).collect();
     if live.is_empty() {
         problems.push(outage("no_agent", "no agent is running, so no session runs", "run `rekindle agent start`"));

@@ -31,7 +31,7 @@ impl ClusterService {
 
     pub(crate) async fn start_session(&self, request: &v1::StartSessionRequest) -> Prepared {
         let id = request::request_id(&request.request_id)?;
-        self.check_history_budget(&request.session)?;
+        self.check_capacity(&request.session)?;
         let protocol = ProtocolId(request.protocol_id.clone());
         // Copy from a view, without holding the lock, because the image may be large.
         let known = |service: &Self| service.replica.view().protocol(&protocol).cloned();

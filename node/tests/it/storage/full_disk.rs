@@ -10,6 +10,7 @@ use rekindle_proto::v1;
 use rekindle_rpc::ClientError;
 
 use crate::storage::environment;
+use crate::storage::history::{control, deploy, start};
 use crate::support::cuts::Cuts;
 use crate::support::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
 
@@ -25,8 +26,34 @@ impl FreeSpace for FakeFreeSpace {
     }
 }
 
+/// The default on a large disk.
+const KEEP_FREE_BYTES: u64 = 128 << 20;
+
 fn is_full(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { reason, .. } if reason == DISK_FULL)
+}
+
+#[tokio::test]
+async fn a_filling_disk_rejects_new_sessions_first_and_lets_an_operator_remove_old_ones() {
+    let free_space = Arc::new(FakeFreeSpace(AtomicU64::new(1 << 30)));
+    let (node, client) = environment::start_in(Arc::clone(&free_space) as Arc<dyn FreeSpace>).await;
+    deploy(&client).await;
+    start(&client, "old").await.expect("there is space");
+    let has_problem = async |code: &str| {
+        let verdict = client.get_status(<_>::default()).await.ok()?.verdict?;
+        verdict.problems.iter().any(|problem| problem.code == code).then_some(())
+    };
+
+    free_space.0.store(KEEP_FREE_BYTES + 1, Ordering::Relaxed);
+    wait_until("the shortage", async || has_problem("history_full").await).await;
+    assert!(start(&client, "new").await.is_err_and(|status| status.message().contains("free bytes")));
+    control(&client, "old", v1::AppAction::Pause).await;
+
+    free_space.0.store(KEEP_FREE_BYTES - 1, Ordering::Relaxed);
+    wait_until("the full disk", async || has_problem("disk").await).await;
+    control(&client, "old", v1::AppAction::Terminate).await;
+    control(&client, "old", v1::AppAction::Delete).await;
+    node.shutdown().await;
 }
 
 #[tokio::test]

@@ -189,7 +189,12 @@ impl<P: AnyPast + ?Sized> AppSession<P> {
 
     /// An estimate of the memory that it takes now.
     pub fn memory(&self) -> u64 {
-        self.bytes.saturating_sub(self.past.offloaded().map_or(0, |past| past.bytes))
+        self.bytes.saturating_sub(self.offloaded_bytes())
+    }
+
+    /// An estimate of the further memory that it takes once it is loaded.
+    pub fn offloaded_bytes(&self) -> u64 {
+        self.past.offloaded().map_or(0, |past| past.bytes)
     }
 
     /// The id that a child gets, and the one that it gets if an earlier session holds the first.

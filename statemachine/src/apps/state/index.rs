@@ -34,6 +34,7 @@ pub struct AppIndex {
     pub(crate) networks: RecentNetworks,
     paused: u64,
     bytes: u64,
+    offloaded_bytes: u64,
 }
 
 impl AppIndex {
@@ -95,6 +96,8 @@ impl AppIndex {
             self.buckets.update(keys, app, is_added);
         }
         self.bytes = self.bytes + after.map_or(0, |keys| keys.bytes) - before.map_or(0, |keys| keys.bytes);
+        self.offloaded_bytes += after.map_or(0, |keys| keys.offloaded_bytes);
+        self.offloaded_bytes -= before.map_or(0, |keys| keys.offloaded_bytes);
     }
 
     fn set_stage(&mut self, keys: &Keys<'_>, app: &str, is_added: bool) {
@@ -229,6 +232,11 @@ impl AppIndex {
     /// An estimate of the memory of all unfinished sessions.
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// An estimate of the size of all unfinished sessions, with their offloaded pasts.
+    pub fn whole_bytes(&self) -> u64 {
+        self.bytes + self.offloaded_bytes
     }
 }
 

@@ -22,6 +22,7 @@ pub(crate) struct Keys<'a> {
     pub(super) has_unplaced_seats: bool,
     pub(super) has_sized_children: bool,
     pub(super) bytes: u64,
+    pub(super) offloaded_bytes: u64,
 }
 
 impl<'a> Keys<'a> {
@@ -40,6 +41,7 @@ impl<'a> Keys<'a> {
             has_unplaced_seats: session.placement.unplaced().next().is_some(),
             has_sized_children: session.children.sized().next().is_some(),
             bytes: session.memory(),
+            offloaded_bytes: session.offloaded_bytes(),
         }
     }
 
@@ -59,6 +61,7 @@ impl<'a> Keys<'a> {
             has_unplaced_seats: self.has_unplaced_seats,
             has_sized_children: self.has_sized_children,
             bytes: self.bytes,
+            offloaded_bytes: self.offloaded_bytes,
         }
     }
 }

@@ -92,3 +92,21 @@ def test_an_erasure_leaves_none_of_the_records_that_a_session_has_had(tmp_path):
         assert chat.result(TIMEOUT) and is_stored()
         assert cluster.json("session", "erase", "chat")["confirmed"]
         assert not is_stored()
+
+
+def test_offloaded_sessions_fill_the_budget_and_still_finish(tmp_path):
+    flags = [*AT_ONCE, "--history-budget", "300KB"]
+    with Cluster(tmp_path, nodes=1, node_flags=flags) as cluster, cluster.client() as client:
+        cluster.deploy(APP)
+        chat = client.start("chat.talk", 400_000)
+        chat.request("say", "one", timeout=TIMEOUT)
+        await_offloaded(cluster, 1)
+        metrics = cluster.metrics(1)
+        assert metrics["rekindle_history_bytes"] > 400_000 > metrics["rekindle_unfinished_bytes"]
+        with pytest.raises(rekindle.HistoryFull, match="--history-budget"):
+            client.start("chat.talk", 0)
+
+        chat.request("say", "bye", timeout=TIMEOUT)
+        assert chat.result(TIMEOUT) == [["ONE", 400_003]]
+        chat.delete()
+        assert client.start("chat.talk", 0).request("say", "two", timeout=TIMEOUT) == "TWO"

@@ -364,7 +364,7 @@ async fn continuation(
 }
 
 async fn start(service: &AppsService, caller: &Caller, mut restore: Restore) -> Result<AppReply, RequestError> {
-    service.cluster.check_history_budget(&restore.id.0)?;
+    service.cluster.check_capacity(&restore.id.0)?;
     let (apps, inherited) = (caller.access()?.apps, &mut restore.saved.apps);
     // Keep the stricter app prefix. Both are prefixes of the app's name, so the longer one implies the other.
     if apps.len() > inherited.len() {
