@@ -43,5 +43,5 @@ async fn charge(pool: &Pool, order: Order) -> Result<Option<Receipt>> {
 
 #[tokio::main]
 async fn main() -> std::process::ExitCode {
-    checkout::app("checkout").edition(3).state(Pool::new(8)).play(shop).play(bank).run().await
+    checkout::app("checkout").state(Pool::new(8)).play(shop).play(bank).run().await
 }

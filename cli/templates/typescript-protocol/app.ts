@@ -15,7 +15,7 @@ import type { Order, Receipt } from "./types.js";
 
 export class CardDeclined extends Error {}
 
-export const app = new App("my-app", { protocol: "protocol.scr", errors: { CardDeclined }, edition: 3 });
+export const app = new App("my-app", { protocol: "protocol.scr", errors: { CardDeclined } });
 
 // As the first role, it returns the session's result.
 app.role(

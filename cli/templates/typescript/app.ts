@@ -9,7 +9,7 @@
 
 import { App, step } from "rekindle";
 
-export const app = new App("my-app", { edition: 3 });
+export const app = new App("my-app");
 
 export interface Order {
   item: string;

@@ -12,7 +12,7 @@ function book(cents: number): string {
 
 const debit = step("debit", book, { idempotent: true });
 
-export const app = new App("purchase", { protocol: "../purchase.scr", edition: 3 });
+export const app = new App("purchase", { protocol: "../purchase.scr" });
 
 app.role("bank", async (ctx) => {
   const { payload: cents } = await ctx.receive<number>("shop");

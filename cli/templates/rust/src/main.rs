@@ -67,7 +67,7 @@ async fn charge(order: Order) -> Result<Option<Receipt>> {
 }
 
 fn app() -> App {
-    checkout::app("my-app").edition(3).play(shop).play(bank)
+    checkout::app("my-app").play(shop).play(bank)
 }
 
 #[tokio::main]

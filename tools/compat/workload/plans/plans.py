@@ -10,7 +10,17 @@ from typing import Any
 
 import rekindle
 
-app = rekindle.App("plans", edition=2, keep="36500d", claim_timeout="100ms", max_restarts=2)
+# Every release that runs the scripts gives them the same rules and settings.
+app = rekindle.App(
+    "plans",
+    keep="36500d",
+    claim_timeout="100ms",
+    max_restarts=2,
+    commit="pipelined",
+    on_change="pause",
+    on_orphan="pause",
+    environment={"_REKINDLE_JOURNAL_EDITION": "2"},
+)
 attempted: set[str] = set()
 
 
