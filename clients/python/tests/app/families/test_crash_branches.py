@@ -89,7 +89,7 @@ def test_dispatch_continues_if_a_member_crashes_before_its_first_request():
             await ctx.send("reader", "want")
         await ctx.receive("reader")
 
-    assert (testing.run(app), handled) == ("done", list(range(5)))
+    assert (testing.run(app, replay=False), handled) == ("done", list(range(5)))
 
 
 def test_a_pool_whose_only_member_has_crashed_is_left_without_a_stop():

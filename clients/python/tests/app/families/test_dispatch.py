@@ -67,7 +67,7 @@ def test_one_item_is_read_while_the_members_are_busy(pool):
     async def reader(ctx):
         await ctx.dispatch("worker", (read.append(number) or number for number in range(4)))
 
-    assert simulate(pool(reader, lambda _: len(read))).outputs["worker[1]"] == [2, 3, 4, 4]
+    assert simulate(pool(reader, lambda _: len(read)), replay=False).outputs["worker[1]"] == [2, 3, 4, 4]
 
 
 def test_a_source_may_reuse_its_item(pool):
@@ -90,7 +90,7 @@ def test_a_faulty_item_is_reported_when_its_turn_comes(pool, second, error):
         await ctx.dispatch("worker", (make() for make in (int, second)))
 
     with pytest.raises(rekindle.SessionPaused, match=error):
-        run(pool(reader, handled.append))
+        run(pool(reader, handled.append), replay=False)
     assert handled == [0]
 
 

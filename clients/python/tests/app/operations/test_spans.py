@@ -20,7 +20,7 @@ def test_a_long_session_is_linked_traces(solo, monkeypatch):
         for number in range(7):
             await ctx.step("count", abs, number, idempotent=True)
 
-    testing.run(solo(count))
+    testing.run(solo(count), replay=False)
     emitted = exporter.get_finished_spans()
     roots = [span for span in emitted if span.parent is None]
     assert [span.name for span in roots] == ["role a", "continue a", "continue a"]

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+from functools import partial
 
 import pytest
 
@@ -96,7 +97,8 @@ def test_a_child_is_kept_only_for_the_same_input(make_app, tmp_path, same_input)
         assert await ctx.call("child", value) == value
         return item
 
-    testing.run(loop_app(make_app, act), apps=[child])
+    # A child with another input cannot be undone, and stays.
+    testing.run(loop_app(make_app if same_input else partial(make_app, on_orphan="report"), act), apps=[child])
     assert len([effect for effect in effects if effect != "crash"]) == (3 if same_input else 4)
 
 

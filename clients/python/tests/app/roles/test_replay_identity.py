@@ -153,16 +153,15 @@ def test_a_changed_member_that_is_replaced_by_its_earlier_value_is_replaced_on_r
     assert run(solo(role), crash="everywhere") == [{"pending": []}, ["last"]]
 
 
-def test_a_change_that_cannot_be_repeated_stops_the_replay(solo):
+def test_a_change_that_cannot_be_repeated_stops_the_first_run(solo):
     async def role(ctx):
         items = []
         await ctx.step("fill", items.append, object(), idempotent=True)
         await ctx.sleep(1)
         return len(items)
 
-    assert run(solo(role)) == 1
     with pytest.raises(Exception, match=r"test_replay_identity.py:\d+: step `fill` changed an object"):
-        run(solo(role), crash="everywhere")
+        run(solo(role), replay=False)
 
 
 class Crawler:

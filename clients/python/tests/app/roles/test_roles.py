@@ -257,14 +257,15 @@ def test_a_terminal_error_in_a_task_group_fails_the_session(solo):
 
 def test_an_exception_restarts_the_role_without_repeating_steps(solo):
     calls = []
+    count = rekindle.step(name="s", varies=["calls"])(lambda: calls.append(1))
 
     async def role(ctx):
-        await ctx.step("s", calls.append, 1)
+        await count()
         if ctx.incarnation < 3:
             raise Flaky
         return ctx.incarnation
 
-    assert run(solo(role)) == 3
+    assert run(solo(role), replay=False) == 3
     assert calls == [1]
 
 

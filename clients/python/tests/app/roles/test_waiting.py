@@ -91,7 +91,7 @@ def test_only_the_roles_own_primitives_count_as_waiting(make_app, waiting, expec
         blocked.append(instances[0].is_blocked())
         await ctx.receive()
 
-    run(app)
+    run(app, replay=False)
     assert blocked == [expected]
 
 

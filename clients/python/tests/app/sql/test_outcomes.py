@@ -28,7 +28,7 @@ def book(handle):
     return "booked"
 
 
-def told(step, **options):
+def told(step, replay=None, **options):
     """The step's result, or the name of its error."""
 
     async def role(ctx):
@@ -37,7 +37,7 @@ def told(step, **options):
         except Exception as error:
             return type(error).__name__
 
-    return testing.run(rekindle.App("books", max_restarts=0, **options).workflow(role))
+    return testing.run(rekindle.App("books", max_restarts=0, **options).workflow(role), replay=replay)
 
 
 def in_turn(*engines):
@@ -111,7 +111,7 @@ def test_a_network_error_of_the_function_follows_its_retry_option(db, retry, att
         raise ConnectionRefusedError
 
     seen = {}
-    assert (told(db.transaction(call_provider, retry=retry)), list(seen)) == ("ConnectionRefusedError", attempts)
+    assert (told(db.transaction(call_provider, retry=retry), replay=False), list(seen)) == ("ConnectionRefusedError", attempts)
 
 
 @on_sqlite

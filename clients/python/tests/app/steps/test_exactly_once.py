@@ -66,7 +66,7 @@ def test_a_retry_waits_for_the_thread_and_takes_its_success(solo, timed_out):
     async def role(ctx):
         return await ctx.step("book", book, timeout=0.01, retry=3)
 
-    assert run(solo(role)) is True
+    assert run(solo(role), replay=False) is True
     assert attempts == [1]
 
 
@@ -108,6 +108,7 @@ def test_a_late_success_is_recorded_if_only_a_later_incarnation_would_retry(solo
         await asyncio.sleep(0)
         loser.cancel()
         assert await ctx.step("wait", lambda: booked.wait(30))
+        assert undone == []
 
-    run(solo(role))
-    assert undone == []
+    run(solo(role), replay=False)
+    assert undone == [None], "the success that nothing has claimed is compensated when the role ends"

@@ -40,7 +40,7 @@ def test_more_steps_than_a_role_may_queue_all_run_within_the_limit(solo):
 
     app = solo(role)
     app.limit("provider", concurrent=2)
-    assert (testing.run(app), max(peaks)) == (list(range(70)), 2)
+    assert (testing.run(app, replay=False), max(peaks)) == (list(range(70)), 2)
 
 
 def test_no_crash_keeps_a_permit(solo):

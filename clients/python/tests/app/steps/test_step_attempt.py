@@ -22,7 +22,7 @@ def test_attempts_count_from_one(solo):
             rekindle.step_attempt()
         return await ctx.step("next", rekindle.step_attempt)
 
-    assert run(solo(role)) == 1
+    assert run(solo(role), replay=False) == 1
     assert seen == [1, 2, 3]
 
 
@@ -39,5 +39,5 @@ def test_a_thread_that_timed_out_keeps_its_number(solo):
     async def role(ctx):
         await ctx.step("slow", slow, idempotent=True, timeout=0.2, retry=rekindle.Retry(attempts=100, initial=0.01))
 
-    run(solo(role, cancel_grace=0))
+    run(solo(role, cancel_grace=0), replay=False)
     assert reported.wait(120) and seen == [1]

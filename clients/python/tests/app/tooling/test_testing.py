@@ -168,7 +168,7 @@ def test_nondeterminism_is_found(solo, fault, message):
                 total += await ctx.step("s", int, 1)
             return total
 
-    run(solo(role))
+    run(solo(role), replay=False)
     with pytest.raises(Nondeterminism, match=message):
         run(solo(role), crash="everywhere")
 

@@ -56,13 +56,13 @@ def test_mistakes_with_a_codec_are_named(arrays):
         exact.decode(*recorded)
 
 
-def test_a_replay_stops_if_a_step_changed_a_registered_value(arrays):
+def test_the_first_run_stops_if_a_step_changed_a_registered_value(arrays):
     @rekindle.App("codecs").workflow
     async def grow(ctx, given: array.array):
         await ctx.step("append", given.append, 1)
 
-    with pytest.raises(testing.Nondeterminism, match="cannot change a `array` in place"):
-        testing.run(grow, [], crash="everywhere")
+    with pytest.raises(testing.Nondeterminism, match="step `append` changed an object that it was given"):
+        testing.run(grow, [], replay=False)
 
 
 MOMENTS = pd.to_datetime(["2026-10-25T00:30:00.000000001Z", "2026-10-25T01:30Z", None], format="ISO8601")
