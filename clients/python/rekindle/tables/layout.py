@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import csv
+import json
 import logging
 import re
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE, BOM_UTF32_BE, BOM_UTF32_LE
@@ -10,7 +12,7 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice, takewhile
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ..codecs import MESSAGE_BYTES
 from ..errors import CsvError
@@ -20,6 +22,8 @@ from .cells import bare_key, column_key
 from .columns import Column
 
 _DELIMITERS = ",;\t|"
+_UNQUOTED_DELIMITERS = "\t|"
+"""Databases and shell tools write these without any quoting."""
 _HEADER_SEARCH_ROWS = 50
 _BYTE_ORDER_MARKS = {
     "utf-8-sig": (BOM_UTF8,),
@@ -28,6 +32,7 @@ _BYTE_ORDER_MARKS = {
 }
 _WORKBOOKS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 _UNDECODED = re.compile("[\udc80-\udcff]")
+_QUOTE_CHOICE = "pass `quotes=False` to read quotes as text, or `quotes=True` if they enclose values"
 _FOOTER = re.compile(r"((grand |sub)?totals?|sum):?|```", re.IGNORECASE)
 
 
@@ -46,6 +51,13 @@ class Options:
     header: int | None = None
     columns: tuple[tuple[str, str | None], ...] = ()
     allow_empty: bool | None = None
+
+
+@dataclass(frozen=True)
+class OptionsWithQuotes(Options):
+    """A class of its own, so that a file without `quotes=` keeps the signature with which waiting sessions have passed it to a step."""
+
+    quotes: bool = True
 
 
 class Record(NamedTuple):
@@ -76,9 +88,11 @@ class Layout:
 
     def __init__(self, options: Options, columns: list[Column] | None) -> None:
         self._options = options
+        self._quotes = options.quotes if isinstance(options, OptionsWithQuotes) else None
         self._encoding = self._find_encoding()
         csv.field_size_limit(max(csv.field_size_limit(), MESSAGE_BYTES))
         self._skip = options.header - 1 if options.header else options.skip
+        self._refuse_json()
         self.delimiter, self.header = self._find_header(columns)
         if not columns and not options.header:
             self._skip_comments()
@@ -116,6 +130,11 @@ class Layout:
         unmarked = {0: "utf-16-be", 1: "utf-16-le"}.get(start.find(0), "utf-8")
         return marked or self._options.encoding or unmarked
 
+    def _refuse_json(self) -> None:
+        with contextlib.suppress(json.JSONDecodeError, RecursionError):
+            if isinstance(json.loads(next(self._lines(), "")), dict):
+                raise self.error(1, "it is a JSON object, so this is no CSV file: read each line with `json.loads`")
+
     def _lines(self) -> Iterator[str]:
         number = 0
         with open(self._options.path, encoding=self._encoding, errors="surrogateescape", newline="") as file:
@@ -131,15 +150,34 @@ class Layout:
 
     def _records(self, delimiter: str, is_strict: bool) -> Iterator[Record]:
         trims = not self._options.verbatim
-        reader = csv.reader(self._lines(), delimiter=delimiter, skipinitialspace=trims, strict=is_strict)
+        may_be_text = is_strict and self._quotes is None and delimiter in _UNQUOTED_DELIMITERS
+        lines: list[str] = []
+
+        def remember() -> Iterator[str]:
+            for text in self._lines():
+                lines.append(text)
+                yield text
+
+        options: dict[str, Any] = {"quoting": csv.QUOTE_NONE} if self._quotes is False else {}
+        reader = csv.reader(remember(), delimiter=delimiter, skipinitialspace=trims, strict=is_strict, **options)
         line = 1
         try:
             for cells in reader:
+                if may_be_text and self._has_other_reading(lines, cells):
+                    raise self.error(line, f"a quote joins several rows or columns, but may be text: {_QUOTE_CHOICE}")
                 if any(map(str.strip, cells)):
                     yield Record(line, cells)
                 line = reader.line_num + 1
+                lines.clear()
         except csv.Error as error:
-            raise self.error(line, f"{error}; close each quote, and double the quotes inside a value") from None
+            remedy = "close each quote, and double the quotes inside a value; pass `quotes=False` if they are plain text"
+            raise self.error(line, f"{error}; {remedy}") from None
+
+    def _has_other_reading(self, lines: list[str], cells: list[str]) -> bool:
+        """Whether the lines of one record would be other whole rows if their quotes were text."""
+        width = len(self.header.cells)
+        is_joined = len(lines) > 1 or 0 < len(cells) <= lines[0].count(self.delimiter)
+        return is_joined and all(text.count(self.delimiter) + 1 == width for text in lines if text.strip())
 
     def _sample(self, delimiter: str) -> list[Record]:
         return list(islice(self._records(delimiter, is_strict=False), _HEADER_SEARCH_ROWS))

@@ -10,7 +10,7 @@ from typing import Any, Generic, Literal, TypeVar
 from ..codecs import annotated
 from ..errors import CsvError, PayloadError, UsageError
 from .conversion import Table
-from .layout import Options
+from .layout import Options, OptionsWithQuotes
 
 T = TypeVar("T")
 
@@ -48,6 +48,7 @@ def read_csv(
     header: int | None = None,
     columns: Mapping[str, str | None] | None = None,
     allow_empty: bool | None = None,
+    quotes: bool | None = None,
 ) -> CsvFile[T | Any]:
     """Reads a CSV file with a header, as spreadsheets save it. Iterate over the result, or give it to `App.map`.
 
@@ -67,6 +68,8 @@ def read_csv(
         header: The number of the header's line, from 1. Default: the first row below any `#` comments.
         columns: The header of each field that the file names differently, or None for a field that keeps its default.
         allow_empty: Whether a file may have no rows. Default: not in a role or its steps; elsewhere it may, with a warning.
+        quotes: Whether double quotes enclose values. Default: they do, but in a file with tabs or `|` it is an error if
+            they join what could be whole rows.
 
     Raises:
         CsvError: During iteration, the file is missing, damaged or ambiguous, or a row does not fit. In a map, such a
@@ -84,4 +87,4 @@ def read_csv(
         raise UsageError(f"`header` counts all lines from 1, so it must be at least {skip + 1}, but is {header}")
     choices = header, tuple((columns or {}).items()), allow_empty
     options = Options(os.path.expanduser(path), delimiter, encoding, decimal, date_format, skip, footer, verbatim, *choices)
-    return CsvFile(options, type)
+    return CsvFile(options if quotes is None else OptionsWithQuotes(**vars(options), quotes=quotes), type)

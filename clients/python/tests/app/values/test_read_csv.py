@@ -168,3 +168,22 @@ def test_a_column_may_be_named_with_a_number_sign(read, caplog):
     assert read("#,colour\n1,#fff", None) == [{"#": "1", "colour": "#fff"}]
     assert read("colour\n#fff", None) == [{"colour": "#fff"}]
     assert not caplog.messages
+
+
+@pytest.mark.parametrize("delimiter", "\t|")
+@pytest.mark.parametrize("texts", [['"Best buy', "cable", 'screen 27"', "last"], ['"Hello" she said', "last"]])
+def test_a_quote_that_may_be_text_never_swallows_rows(read, delimiter, texts):
+    content = f"id{delimiter}text\n" + "".join(f"{at}{delimiter}{text}\n" for at, text in enumerate(texts))
+    with pytest.raises(rekindle.CsvError, match=r"line 2: .*`quotes=False`"):
+        read(content, None)
+    assert [row["text"] for row in read(content, None, quotes=False)] == texts
+
+
+def test_a_spreadsheet_may_quote_a_line_break_between_tabs(read):
+    assert read('id\ttext\n1\t"two\nlines"\n', None) == [{"id": "1", "text": "two\nlines"}]
+    assert read('id\ttext\n1\t"a\nb\tc"\n', None, quotes=True) == [{"id": "1", "text": "a\nb\tc"}]
+
+
+def test_json_lines_are_named(read):
+    with pytest.raises(rekindle.CsvError, match="JSON"):
+        read('{"id": "0", "text": "a"}\n{"id": "1", "text": "b"}\n', None)
