@@ -41,7 +41,14 @@ impl Times {
     /// Validates a schedule at deployment, and also rejects a date that does not exist, such as 30 February. Returns
     /// the schedule in a normalized form that a leader of an earlier release can parse.
     pub(super) fn check(schedule: Schedule) -> Result<Schedule, String> {
-        let (Schedule { name, cron, .. }, times) = (&schedule, Times::parse(&schedule)?);
+        let Schedule { name, cron, .. } = &schedule;
+        // The parser ignores an empty item, so a space beside a comma would move every field to the next place.
+        if cron.split_whitespace().any(|field| field.split(',').any(str::is_empty)) {
+            return Err(format!(
+                "schedule `{name}`: `{cron}` has a list with an empty item\nhint: write a list without spaces, such as `1,3`"
+            ));
+        }
+        let times = Times::parse(&schedule)?;
         if times.first_from(0).is_none() {
             return Err(format!("schedule `{name}`: `{cron}` matches no date\nhint: the day comes before the month"));
         }
@@ -218,6 +225,9 @@ mod tests {
         assert!(times("often", "UTC").is_err_and(|error| error.contains("`often` is not a cron expression")));
         assert!(times("0 0 30 2 *", "UTC").is_err_and(|error| error.contains("matches no date")));
         assert!(times("0 0 29 2 *", "UTC").is_ok());
+        for spaced in ["0 9 * * 1, 3", "0 9 ,17 * * *"] {
+            assert!(times(spaced, "UTC").is_err_and(|error| error.contains("an empty item")), "{spaced}");
+        }
         assert!(times("* * * * *", "Mars").is_err_and(|error| error.contains("`Mars` is not an IANA time zone")));
     }
 }
