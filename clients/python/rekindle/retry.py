@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import time
 from collections.abc import Callable, Iterable
 from datetime import datetime, timezone
 from typing import Literal
@@ -12,6 +13,9 @@ from .durations import Duration, seconds
 from .errors import RekindleError, leaves, terminal_error
 
 _MAX_DELAY_MS = 1 << 50
+_EMPTY_HEADER_SECONDS = 1.0
+_MIN_UNIX_TIME = 1e9
+"""Some providers send a Unix time. As a delay, it would be more than thirty years."""
 
 
 class RetryAfter(RekindleError):
@@ -35,13 +39,22 @@ class RetryAfter(RekindleError):
         super().__init__(message or f"the step asks for a retry in {self.retry_after:g} s")
 
 
-def _seconds_until(delay: Duration | datetime) -> float:
-    if isinstance(delay, str) and ":" in delay:
-        from email.utils import parsedate_to_datetime
+def _from_header(text: str) -> Duration | datetime:
+    """HTTP clients join the values of a repeated header with commas, which also follow the weekday of a date."""
+    from email.utils import parsedate_to_datetime
 
-        with contextlib.suppress(ValueError):
-            date = parsedate_to_datetime(delay)
-            delay = date.replace(tzinfo=date.tzinfo or timezone.utc)
+    with contextlib.suppress(ValueError):
+        date = parsedate_to_datetime(text)
+        return date.replace(tzinfo=date.tzinfo or timezone.utc)
+    with contextlib.suppress(ValueError):
+        number = max(map(float, text.split(", "))) if text.strip() else _EMPTY_HEADER_SECONDS
+        return number - time.time() if number >= _MIN_UNIX_TIME else number
+    return text
+
+
+def _seconds_until(delay: Duration | datetime) -> float:
+    if isinstance(delay, str):
+        delay = _from_header(delay)
     if not isinstance(delay, datetime):
         return seconds(delay)
     if delay.utcoffset() is None:

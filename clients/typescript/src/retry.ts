@@ -4,6 +4,19 @@ import { RekindleError, TerminalError, UsageError } from "./errors.js";
 /** A subclass of `Error`. */
 export type ErrorClass = abstract new (...parameters: never[]) => Error;
 
+const EMPTY_HEADER_MS = 1000;
+/** Some providers send a Unix time. As a delay, it would be more than thirty years. */
+const MIN_UNIX_TIME = 1e9;
+
+/** `fetch` joins the values of a repeated header with commas. A date without a zone is in the form of `asctime`, which means GMT. */
+function fromHeader(text: string): Duration | Date {
+  if (text.trim() === "") return EMPTY_HEADER_MS;
+  if (text.includes(":")) return new Date(text.includes(" GMT") ? text.slice(0, text.indexOf(" GMT") + 4) : `${text} GMT`);
+  const seconds = Math.max(...text.split(", ").map(Number));
+  if (Number.isNaN(seconds)) return text;
+  return seconds >= MIN_UNIX_TIME ? new Date(seconds * 1000) : Math.max(seconds, 0) * 1000;
+}
+
 /**
  * Throw this in a step to have it attempted again after `delay`, under the same idempotency key.
  *
@@ -15,10 +28,8 @@ export class RetryAfter extends RekindleError {
 
   /** @param delay A duration, a time, or the text of a `Retry-After` header. */
   constructor(delay: Duration | Date, message?: string, options?: { cause?: unknown }) {
-    const end = typeof delay === "string" && delay.endsWith(" GMT") ? new Date(delay) : delay;
-    // Like a time in the past, a negative number of seconds means no delay.
-    const isNegative = typeof end === "string" && Number(end) < 0;
-    const ms = isNegative ? 0 : milliseconds(end instanceof Date ? end.getTime() - Date.now() : end);
+    const end = typeof delay === "string" ? fromHeader(delay) : delay;
+    const ms = milliseconds(end instanceof Date ? end.getTime() - Date.now() : end);
     super(message ?? `the step asks for a retry in ${ms / 1000} s`, options);
     this.retryAfterMs = ms;
   }

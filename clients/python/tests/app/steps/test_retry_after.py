@@ -36,3 +36,8 @@ def test_the_longest_delay_of_a_task_group_counts_unless_an_error_is_terminal():
     errors = [rekindle.RetryAfter(1), OSError(), rekindle.RetryAfter(2)]
     assert requested_delay_ms(ExceptionGroup("tasks", errors)) == 2000  # noqa: F821
     assert not rekindle.Retry().allows(ExceptionGroup("tasks", [*errors, rekindle.TerminalError()]), 1)  # noqa: F821
+
+
+@pytest.mark.parametrize(("header", "seconds"), [("-1", 0), ("", 1), ("30, 90", 90), ("Sun Nov  6 08:49:37 1994", 0), ("1700000000", 0)])
+def test_any_header_that_providers_send_gives_a_delay(header, seconds):
+    assert rekindle.RetryAfter(header).retry_after == seconds
