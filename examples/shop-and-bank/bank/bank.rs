@@ -53,7 +53,6 @@ async fn main() -> Result {
     let routes = Router::new().route("/debited", get(debited).with_state(ledger.clone()));
 
     let app = App::new("purchase", "purchase.scr")
-        
         .protocol_sources(&[("purchase.scr", include_str!("../purchase.scr"))])
         .state(ledger)
         .role("bank", bank);

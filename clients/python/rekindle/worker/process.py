@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import io
 import json
 import os
@@ -14,7 +15,6 @@ from .. import editions
 from ..errors import UsageError
 from ..loader import load
 from .diagnostics import debugger, logs, mistakes, watchdog
-from . import collector
 from .host import Host
 from .transport import buffers
 from .transport.connection import Connection
@@ -46,7 +46,8 @@ def serve(file: str, module: str | None = None, variable: str | None = None) -> 
     watchdog.start(loop, selector)
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=connection.disown)
-    collector.tune()
+    # Modules live as long as the process, so the collector need not traverse them again.
+    gc.freeze()
     loop.run_until_complete(connection.closed)
 
     # Exit handlers may run, but a step that blocks in a thread must not keep the process alive.

@@ -113,8 +113,7 @@ pub(crate) async fn run() -> ExitCode {
         None => crawl::app("crawler"),
     };
     let pair = || RoleSettings::default().count(2);
-    app
-        .spread("host")
+    app.spread("host")
         .state(Shared::new(|| Fetcher::new().map(Arc::new).map_err(Error::terminal)))
         .play(master)
         .play_with(fetcher, pair())
