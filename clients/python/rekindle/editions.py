@@ -10,7 +10,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass, fields
 
 from .errors import AppError
-from .roles import Reading
 
 _SWITCH = "_REKINDLE_JOURNAL_EDITION"
 """Lets the project's tests write journals of the earlier format."""
@@ -32,8 +31,6 @@ class Rules:
     """Signatures and the watch for changes see slots, private attributes of models and the contents of custom types."""
     checks_changes: bool
     """A change that a replay cannot repeat pauses the first run, and an operator can accept it."""
-    default_reading: Reading | None
-    """What a new step records if no `compensate_with` is declared. It never applies to a step that is already recorded."""
     recollects_values: bool
     """A compensation with recorded values also gets those that its record cannot hold."""
     guards_edits: bool
@@ -44,13 +41,8 @@ class Rules:
     """A table whose reading may lose data is an error."""
 
 
-def _rules(is_current: bool) -> Rules:
-    flags = {field.name: is_current for field in fields(Rules) if field.name != "default_reading"}
-    return Rules(default_reading="recorded" if is_current else None, **flags)
-
-
-CURRENT = _rules(is_current=True)
-EARLIER = _rules(is_current=False)
+CURRENT = Rules(*[True] * len(fields(Rules)))
+EARLIER = Rules(*[False] * len(fields(Rules)))
 """Of a journal without the memo of `worker.replay.upgrade`."""
 
 
@@ -76,11 +68,6 @@ def refusal(app: str, edition: int) -> str:
 def held(stored: int | None) -> int | None:
     """The edition whose rules a role without the memo keeps to its end, given the option in its bundle."""
     return stored or {"1": 1, "2": 2}.get(os.environ.get(_SWITCH, ""))
-
-
-def implied_reading(edition: int | None) -> Reading | None:
-    """The `compensate_with` that an edition has declared."""
-    return "recorded" if edition == 2 else None
 
 
 def implied_on_change(edition: int | None) -> str:

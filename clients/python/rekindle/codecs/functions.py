@@ -25,13 +25,15 @@ _MAX_DECORATORS = 16
 _IGNORED_FIELDS = frozenset({"annotation", "returns", "decorator_list", "type_comment", "kind", "ctx"})
 
 
-@dataclass
+@dataclass(eq=False)
 class Definition:
     """A function in a source file."""
 
     node: _Node
     place: str
     """The enclosing functions and classes, and its name. A lambda is named after its variable or its step."""
+    ancestors: tuple[ast.AST, ...]
+    """From its parent up to the module."""
     is_unique: bool = False
     """The place identifies it, also after an edit of its body."""
     code: CodeType | None = None
@@ -156,21 +158,22 @@ def _definitions(file: str) -> dict[tuple[int, str], list[Definition]]:
     return groups
 
 
-def _find(node: ast.AST, scope: str, label: str) -> Iterator[Definition]:
+def _find(node: ast.AST, scope: str, label: str, ancestors: tuple[ast.AST, ...] = ()) -> Iterator[Definition]:
     """`label` names the node if it is a lambda."""
     if isinstance(node, _Node | ast.ClassDef):
         scope += getattr(node, "name", label)
         if not isinstance(node, ast.ClassDef):
-            yield Definition(node, scope)
+            yield Definition(node, scope, ancestors)
         scope += "."
+    ancestors = (node, *ancestors)
     step = node.args[0] if isinstance(node, ast.Call) and node.args else None
     for child in ast.iter_child_nodes(node):
         if isinstance(child, ast.keyword) and isinstance(step, ast.Constant) and isinstance(step.value, str):
-            yield from _find(child.value, scope, f"<{child.arg} of {step.value}>")
+            yield from _find(child.value, scope, f"<{child.arg} of {step.value}>", ancestors)
         elif isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name):
-            yield from _find(child, scope, node.targets[0].id)
+            yield from _find(child, scope, node.targets[0].id, ancestors)
         else:
-            yield from _find(child, scope, _LAMBDA)
+            yield from _find(child, scope, _LAMBDA, ancestors)
 
 
 def _choose(group: list[Definition], code: CodeType) -> Definition | None:

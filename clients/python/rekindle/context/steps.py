@@ -93,7 +93,8 @@ class Steps(Base):
             compensate: Undoes the step if the session is cancelled, times out or fails. It receives the step's result,
                 followed by `args` and `kwargs` if it requires them, and must be idempotent.
             compensate_with: "recorded" gives the compensation its arguments and captured variables as they were when
-                the step ended, and "live" as they are when it runs. Default: that of the app, or "recorded".
+                the step ended, and "live" as they are when it runs. Default: that of the app. Without either, the
+                arguments are the recorded ones, and the session pauses if a captured value has changed.
             kwargs: For `fn`, except `limit`, if it is the name of an `app.limit`, and then `limit_key`. Each attempt
                 waits for that limit. `limit_key` is a value, or a function of the step's arguments that returns one;
                 each value has the whole limit to itself.

@@ -65,7 +65,7 @@ class Instance:
         self.link.on_result = self._take_own_result
         self.run = run
         run.held_edition = editions.held(self._app._stored_edition)
-        run.reading = self._app.compensate_with or host.app.compensate_with or editions.implied_reading(run.held_edition)
+        run.reading = self._app.compensate_with or host.app.compensate_with
         run.inherits_priority = bool(self._app.inherit_priority)
         self.steps = StepTable(self._app.cancel_grace_ms)
         if run.has_ledger and "remaining_ms" in run.start["ledger"]:

@@ -1,6 +1,7 @@
 """Decides whether a compensation gets its live values or the recorded ones, and pauses rather than guess.
 
-The step's own declaration comes first, then the reading that is stored with its outcome, then that which the app declares.
+The step's own declaration comes first, then the reading that is stored with its outcome, then that of the app.
+Without any, the step's result and arguments are the recorded ones, and a change in another value pauses the session.
 A pause restarts the role, so the live values that a replay would not rebuild are kept in checkpoints and memos.
 """
 
@@ -26,6 +27,10 @@ from .packing import Packed
 from .recollection import Recollection
 
 _MEMO = "changed/"
+_UNDECLARED = "undeclared"
+"""The key of the memo that the role has paused for a reading, so that a stored "recorded" was only a default."""
+_ANY = "*"
+"""As a digest: the variable has its recorded value, however it changes."""
 _MAX_MEMO_BYTES = 4096
 _MAX_MEMOS_BYTES = 32 << 10
 """Of a role's memos with values. Those that only name a variable get half as much again."""
@@ -65,16 +70,27 @@ class Readings:
         """A variable whose readings have differed in an earlier instance."""
         self._is_replayed = False
         """A restart runs the line that declares the step again."""
+        self._is_copy = False
+        """It has the variables of a checkpoint, which the role's later assignments do not reach."""
 
     @classmethod
     def of_step(cls, run: RoleRun, done: Compensation, declared: Reading | None, before: Digests) -> Readings:
-        """`before` is the result of `digests` when the step was requested."""
-        self = cls(run, done, declared or snapshots.reading(done.description) or run.reading)
+        """`before` is the result of `at_request` when the step was requested."""
+        stored = snapshots.reading(done.description)
+        reading = declared or ("live" if stored == "live" else run.reading)
+        if (declared, stored, reading) == (None, "recorded", "live") and run.memos.get(_UNDECLARED) is None:
+            reading = None
+        if reading is None and stored is not None and not variables.may_capture(done):
+            reading = "recorded"
+        self = cls(run, done if reading == "live" else variables.with_used(done), reading)
+        done = self._recorded
         self._is_replayed = run.role.is_deterministic and "exposed" not in run.start
         if self._reading != "recorded":
             self._live = done._replace(description=b"")
             self._steady = dict(sorted(digests(run, done).items() & before.items()))
-        elif run.rules.recollects_values:
+        if reading is None and stored is not None:
+            self._steady |= dict.fromkeys(filter(None, [*variables.arguments(done), variables.captures(done).result]), _ANY)
+        if reading != "live" and run.rules.recollects_values:
             self._recollection = Recollection(run, done)
         return self
 
@@ -86,9 +102,11 @@ class Readings:
             PayloadError: It no longer decodes.
         """
         self = cls(run, Compensation.restore(run, fields))
+        self._is_copy = run.reading is None
         if self.order in extras:
             saved = _Saved(*extras[self.order])
             self._reading, self._conflict, self._steady = saved.reading, saved.conflict, saved.steady
+            self._is_copy = saved.reading is None and not saved.conflict
             if saved.live is not None:
                 self._live = Compensation.restore(run, saved.live)
             elif not saved.conflict:
@@ -119,14 +137,16 @@ class Readings:
         """Returns the form to call and whether it has the role's own objects, or pauses the session."""
         with self._decoding():
             self._load()
+            self._check_copy()
             if self._reading == "recorded":
-                return self._as_recorded().unpacked(), False
+                return variables.with_result(self._as_recorded().unpacked()), False
             if self._live is None:
                 self._pause(self._conflict)
             differences = self._differences()
             if conflict := self._find_conflict(differences):
                 self._pause(conflict)
-            return (self._recorded, False) if differences else (self._live, True)
+            chosen = self._recorded if differences else self._live
+            return chosen if self._reading == "live" else variables.with_result(chosen), not differences
 
     def prepare(self, used_bytes: int) -> int:
         """Stores the live values if a restart would lose their changes. Returns the size of that memo."""
@@ -153,7 +173,7 @@ class Readings:
     @property
     def is_certain(self) -> bool:
         """Whether `choose` has no reason to pause."""
-        return self._reading == "recorded" or (self._reading == "live" and self._live is not None)
+        return not self._is_copy and (self._reading == "recorded" or (self._reading == "live" and self._live is not None))
 
     def objects(self) -> dict[str, object]:
         """The live values that the role may change in place."""
@@ -184,7 +204,7 @@ class Readings:
         if live is not None and conflict:
             with contextlib.suppress(PayloadError):
                 live_fields = live.for_checkpoint(run)
-        steady = {name: digest for name, digest in self._steady.items() if name in links}
+        steady = {name: digest for name, digest in self._steady.items() if name in links or digest == _ANY}
         return fields, _Saved(self._reading, conflict, live_fields, steady, links) if conflict or links else None
 
     def _as_recorded(self) -> Compensation:
@@ -203,11 +223,19 @@ class Readings:
         elif self._live is not None:
             self._live, self._links = variables.replace(self._live.unpacked(), self._links), {}
 
+    def _check_copy(self) -> None:
+        """Pauses if the restored role may have assigned one of its variables."""
+        if self._is_copy and self._run.reading != "recorded":
+            copy = self._recorded.unpacked()
+            if (name := variables.captures(copy).reassigned) and declared_reading(copy.name, copy.function) is None:
+                self._live = None
+                self._pause(name)
+
     def _differences(self) -> list[str]:
         """The variables whose readings differ, unless one reading is chosen."""
         if self._reading is not None or self._live is None:
             return []
-        self._recorded = self._recorded.as_recorded(self._run)
+        self._recorded, self._recollection = self._as_recorded(), None
         live, recorded = variables.of(self._live), variables.of(self._recorded)
         copies = (name for name in live | recorded if live.get(name) is not recorded.get(name))
         return [name for name in copies if variables.digest(live.get(name)) != variables.digest(recorded.get(name))]
@@ -216,14 +244,19 @@ class Readings:
         """The first of them that the role has changed. Any other comes from an edit or from another process."""
         if self._live is None:
             return self._conflict
-        present = digests(self._run, self._live) if differences else {}
-        return next((name for name in differences if present.get(name) != self._steady.get(name)), "")
+        if not differences:
+            return ""
+        present, live, recorded = digests(self._run, self._live), variables.of(self._live), variables.of(self._recorded)
+        changed = (name for name in differences if self._steady.get(name) not in (present.get(name), _ANY))
+        return next((name for name in changed if not variables.reads_alike(self._live, name, live.get(name), recorded.get(name))), "")
 
     def _pause(self, variable: str) -> NoReturn:
         owner = "the step" if self._is_replayed else "the workflow or its app"
         live = 'or `compensate_with="live"` for its present value'
+        verb = "may have" if self._is_copy and self._live is None else "has"
+        self._run.memos.put(_UNDECLARED, "", lasting=True)
         self._run.link.stop_replay(
-            f"the compensation of step `{self._recorded.name}` uses `{variable}`, which has changed since that step: give "
+            f"the compensation of step `{self._recorded.name}` uses `{variable}`, which {verb} changed since that step: give "
             f'{owner} `compensate_with="recorded"` for its value when the step ended, '
             f"{'because its live value could not be stored' if self._live is None else live}"
         )
@@ -235,7 +268,7 @@ class Readings:
     def _read_memo(self) -> None:
         if (memo := self._run.memos.get(self._memo_key())) is not None:
             self._reading, self._conflict, body = json.loads(memo)
-            self._live, self._links, self._steady = None, {}, {}
+            self._live, self._links, self._steady, self._is_copy = None, {}, {}, False
             if body is not None:
                 self._live = self._recorded._replace(function=Packed(exact.EXACT, body.encode("latin-1"), has_residents=True))
 
@@ -245,6 +278,13 @@ class Readings:
             yield
         except PayloadError as error:
             decoding.stop(self._run, f"the compensation of step `{self._recorded.name}`", error)
+
+
+def at_request(run: RoleRun, compensation: Compensation, declared: Reading | None) -> Digests:
+    """For `Readings.of_step`."""
+    reading = declared or run.reading
+    is_recorded = reading == "recorded" or (reading is None and run.rules.recollects_values and not variables.may_capture(compensation))
+    return {} if is_recorded else digests(run, compensation)
 
 
 def digests(run: RoleRun, compensation: Compensation) -> Digests:

@@ -15,7 +15,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from types import CellType, FunctionType, MethodType
-from typing import Any
+from typing import Any, Literal
 
 from ... import codecs
 from ...codecs import envelope, exact
@@ -36,17 +36,20 @@ _CLASS_NAME = re.compile(r'(\{"\$rk": \["\w+", )"[\w.]+:[^"]+"')
 
 def trailer(run: RoleRun, step: object, count: int, declared: Reading | None) -> bytes:
     """Follows a description, where earlier releases ignore it. It has the step's reading and positional parameters."""
-    chosen = declared or run.reading or run.rules.default_reading
-    return _TRAILER + " ".join([f"{_loading(run)}:{chosen or ''}", *parameters(step, count)]).encode()
+    name = declared or run.reading or ("checked" if run.rules.recollects_values or run.held_edition == 2 else "")
+    return _TRAILER + " ".join([f"{_loading(run)}:{name}", *parameters(step, count)]).encode()
 
 
-def reading(description: bytes) -> Reading | None:
-    """The reading under which a step ran. Releases up to 0.4 wrote no trailer, and 0.5 wrote one without a reading."""
+def reading(description: bytes) -> Reading | Literal["checked"] | None:
+    """The reading under which a step ran. Without a declaration it is "checked", or None in a journal of edition 1.
+
+    Releases up to 0.4 wrote no trailer, and 0.5 wrote one without a reading. Up to 0.8, "recorded" may have been a default.
+    """
     _, has_trailer, words = description.rpartition(_TRAILER)
     _, has_reading, name = words.partition(b" ")[0].partition(b":")
     if not has_trailer or name == b"live":
         return "live"
-    return None if has_reading and not name else "recorded"
+    return "checked" if name == b"checked" else None if has_reading and not name else "recorded"
 
 
 def parameters(step: object, count: int) -> Sequence[str]:

@@ -22,7 +22,7 @@ from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
 from ..values import leaves, mutations, previews
 from ..values.fingerprint import fingerprint
-from . import changed_objects, hedging, intents, readings, signatures
+from . import changed_objects, hedging, intents, readings, signatures, variables
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
@@ -132,8 +132,10 @@ class Step:
         """The previous attempt may have taken effect."""
         self._description = ""
         self._variables: readings.Digests = {}
-        if call.compensation is not None and (call.reading or call.run.reading or call.run.rules.default_reading) != "recorded":
-            self._variables = readings.digests(call.run, call.compensation)
+        if call.compensation is not None:
+            if variables.may_capture(call.compensation) and (call.reading or call.run.reading) != "live":
+                call.compensation = variables.with_passed(call.compensation, call.keywords)
+            self._variables = readings.at_request(call.run, call.compensation, call.reading)
         call.has_small_arguments = leaves.are_small(call.arguments)
         signature = self._signed = signatures.of_step(call, table.opaque_calls) if call.run.signs and call.place is not None else None
         self._signature = f',"signature":{signatures.dump(signature)},"ahead":true' if signature else ""

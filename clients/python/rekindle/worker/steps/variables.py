@@ -10,15 +10,18 @@ from types import FunctionType, MethodType
 from typing import Any
 
 from ...codecs import exact
+from ...codecs import state as states
 from ...codecs.state import recorded
 from ...errors import PayloadError
-from ..values import mutations
+from ..values import clients, kinds, mutations, usage
+from ..values.residents import closure
 from . import snapshots
 from .compensations import Compensation
 from .packing import OMITTED, undecorated
 
 Path = tuple[Any, ...]
 """The keys, indexes and attributes that lead to a part of a checkpoint's state."""
+_MAX_METHOD_DEPTH = 4
 
 
 class _Walk:
@@ -26,6 +29,8 @@ class _Walk:
 
     def __init__(self, replacements: Mapping[str, Any]) -> None:
         self.values: dict[str, Any] = {}
+        self.arguments: list[str] = []
+        """The names of those that are the step's arguments."""
         self._replacements = replacements
         self._open: set[int] = set()
 
@@ -36,6 +41,7 @@ class _Walk:
             names = _parameters(call.function, takes_result + len(arguments))[takes_result:]
             arguments = tuple(map(self.value, names, arguments))
         keywords = {name: self.value(name, value) for name, value in call.keywords.items()}
+        self.arguments = list(self.values)
         return call._replace(function=self.value("self", call.function), arguments=arguments, keywords=keywords)
 
     def value(self, name: str, value: Any) -> Any:
@@ -73,20 +79,99 @@ def of(compensation: Compensation) -> dict[str, Any]:
     return walk.values
 
 
+def arguments(compensation: Compensation) -> list[str]:
+    """The names in `of` that stand for the arguments of its step."""
+    walk = _Walk({})
+    walk.compensation(compensation)
+    return walk.arguments
+
+
+def may_capture(compensation: Compensation) -> bool:
+    """Whether it may have other values than the result and the arguments of its step."""
+    return type(compensation.function) is not FunctionType or "<" in compensation.function.__qualname__
+
+
+def captures(compensation: Compensation) -> usage.Captures:
+    """See `usage.captures`."""
+    function = compensation.function
+    return usage.captures(undecorated(function) if isinstance(function, FunctionType) else None)
+
+
+def bind(compensation: Compensation, values: dict[str, Any]) -> Compensation:
+    """Gives some of its captured variables values that the role's later assignments leave alone."""
+    return compensation._replace(function=snapshots.rebind(undecorated(compensation.function), values)) if values else compensation
+
+
+def with_passed(compensation: Compensation, keywords: Mapping[str, Any]) -> Compensation:
+    """A call in `gather` begins after the loop that has made it, when the loop's variable already has its last value."""
+    if not (passed := captures(compensation).passed):
+        return compensation
+    given = dict[Any, Any](enumerate(compensation.arguments)) | dict(keywords)
+    present = dict(closure(undecorated(compensation.function)))
+    return bind(compensation, {name: given[at] for name, at in passed if at in given and given[at] is not present.get(name)})
+
+
+def with_used(compensation: Compensation) -> Compensation:
+    """Keeps the objects that the variables which its step has used have now."""
+    if not (used := captures(compensation).used):
+        return compensation
+    return bind(compensation, {name: it for name, it in closure(undecorated(compensation.function)) if name in used and it is not None})
+
+
+def with_result(compensation: Compensation) -> Compensation:
+    """As in `booking = await ctx.step(..., compensate=lambda: cancel(booking))`."""
+    name = captures(compensation).result
+    return compensation if name is None else bind(compensation, {name: exact.decode(compensation.content_type, compensation.body)})
+
+
+def reads_alike(compensation: Compensation, name: str, value: object, other: object) -> bool:
+    """Whether two values of a variable differ only in fields that the compensation does not read."""
+    function = compensation.function
+    while isinstance(function, partial):
+        function = function.func
+    name = name.rstrip("'")
+    if isinstance(function, MethodType):
+        return name == "self" and _method_reads_alike(function.__func__, value, other, 0)
+    # Another function may capture the same variable.
+    if any(isinstance(it, FunctionType | MethodType | partial) and name in of(Compensation("", "", it, (), 0, "", b"")) for _, it in closure(function)):
+        return False
+    return all(_is_alike(value, other, path, 0) for path in usage.fields_read(function, name))
+
+
+def _is_alike(value: object, other: object, path: Path, depth: int) -> bool:
+    if path and type(value) is type(other):
+        members, others = _members(value), _members(other)
+        if path[0] in members and path[0] in others:
+            return _is_alike(members[path[0]], others[path[0]], path[1:], depth)
+        method = getattr(type(value), str(path[0]), None)
+        if _method_reads_alike(getattr(method, "fget", method), value, other, depth):
+            return True
+    return digest(value) == digest(other)
+
+
+def _method_reads_alike(method: object, value: object, other: object, depth: int) -> bool:
+    if not isinstance(method, FunctionType) or depth == _MAX_METHOD_DEPTH or not method.__code__.co_argcount:
+        return False
+    return all(_is_alike(value, other, path, depth + 1) for path in usage.fields_read(method, method.__code__.co_varnames[0]))
+
+
 def replace(compensation: Compensation, values: Mapping[str, Any]) -> Compensation:
     """Returns it with other values for some of the names that `of` returns."""
     return _Walk(values).compensation(compensation) if values else compensation
 
 
 def digest(value: object) -> str:
-    """Covers what a record would store of the value."""
+    """Covers what a record would store of the value, and the data in the objects of plain classes."""
     seen: set[int] = set()
 
     def substitute(part: object) -> Callable[[], Any] | str:
-        if not isinstance(part, FunctionType) or id(part) in seen:
+        kind = kinds.of(part, is_whole=True)
+        if id(part) in seen or kind is None:
             return OMITTED
         seen.add(id(part))
-        return partial(dict, snapshots.bindings(part))
+        if kind.is_object:
+            return partial(dict, {name: it for name, it in states.of(part).items() if name not in clients.filled(part)})
+        return partial(dict, snapshots.bindings(part)) if isinstance(part, FunctionType) else OMITTED
 
     try:
         parts = exact.encode([value], substitute=substitute, notes=False, is_for_digest=True)[1]

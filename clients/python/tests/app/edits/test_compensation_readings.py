@@ -178,6 +178,17 @@ def test_a_stored_step_keeps_the_reading_of_its_release(shop, monkeypatch, trail
     assert shop.fail() == ("failed", [amount])
 
 
+@pytest.mark.parametrize("remedy", [{"step": LIVE}, {"workflow": LIVE}], ids=["step", "workflow"])
+@pytest.mark.parametrize("trailer", [b"\n\0step 1f:recorded", b"\n\0step 1f:checked"], ids=["0.8.0", "this release"])
+def test_a_step_without_a_declaration_pauses_for_a_captured_value(shop, monkeypatch, trailer, remedy):
+    with monkeypatch.context() as earlier:
+        earlier.setattr(snapshots, "trailer", lambda *_: trailer)
+        shop.start(CAPTURED, edition=3)
+    shop.serve()
+    assert shop.fail() == ("paused", [])
+    assert shop.resume(**remedy) == ("failed", [40])
+
+
 def standalone(name, options, changes, environment=()):
     source = edit(SOURCE, {'await ctx.signal("go")': "pass"} | changes)
     return f"import rekindle\napp = rekindle.App({name!r}, environment={dict(environment)})\nSTEP, WORKFLOW = {options}, {{}}\n{source}"
