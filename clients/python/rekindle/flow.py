@@ -13,6 +13,7 @@ from .errors import AppError, UsageError, printable
 
 READONLY = "__rekindle_readonly__"
 """Marks a step as read-only. `Context.step` passes the keyword `readonly` on to the function."""
+HOLD = "__rekindle_hold__"
 OPTIONAL = "__rekindle_optional__"
 """Marks a read-only step that an earlier release did not record. In such a replay, it returns None."""
 UNTRACKED = "__rekindle_untracked__"

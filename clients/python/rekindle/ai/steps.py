@@ -6,15 +6,17 @@ import asyncio
 import contextlib
 import inspect
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextvars import ContextVar
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from .. import flow
-from ..errors import NotExecuted, UsageError
+from ..errors import NotExecuted, OutcomeUnknown, UsageError
 from ..retry import Retry
 from ..worker.replay.scope import current_run
 from ..worker.scope import current_instance, role_context
 from ..worker.steps import current_attempt, signatures
+from ..worker.steps.holds import Hold
 from ..worker.values import previews
 from . import state as states
 from .failures import AttemptFailed, RecordedRetry, is_transient
@@ -35,15 +37,25 @@ INTERRUPTED = (
     "A crash interrupted this call, so it is unknown whether it took effect. "
     "Do not repeat it before you have checked that it did not."
 )
-"""The result of a tool call whose outcome is unknown."""
+"""The result of a tool call in doubt while its session stops, and in the journals of releases up to 0.8."""
 
 TIMED_OUT = (
     "This call did not finish in time, so it is unknown whether it took effect. "
     "Do not repeat it before you have checked that it did not."
 )
-"""The result of a tool call that timed out and is not idempotent."""
+"""Likewise for one that timed out."""
 
 _OPTIONS = ("idempotent", "retry", "timeout", "limit", "readonly", "unknown")
+_supplied: ContextVar[tuple[Any, ...]] = ContextVar("rekindle_supplied", default=())
+"""Has the value of `repair --result`, which stands in for that of a lookup."""
+
+
+class Effect(NamedTuple):
+    """A call that pauses the session if it is in doubt. See `Hold`."""
+
+    subject: str
+    declaration: str
+    covers: tuple[type[BaseException], ...] = (OutcomeUnknown,)
 
 
 def check_options(options: object, owner: str, has_lookup: bool = True) -> Options:
@@ -109,6 +121,8 @@ def warn(text: str) -> None:
 
 async def look_up(options: Options, /, *args: Any, **kwargs: Any) -> Any:
     """Calls the user's `unknown` function."""
+    if supplied := _supplied.get():
+        return supplied[0]
     result = await asyncio.to_thread(options["unknown"], *args, **kwargs)
     return await result if inspect.isawaitable(result) else result
 
@@ -133,6 +147,7 @@ async def run(
     recorder: Recorder | None = None,
     lookup: Body | None = None,
     preview: Preview | None = None,
+    effect: Effect | None = None,
 ) -> Any:
     """Runs `body` as a step, and returns its recorded result.
 
@@ -145,6 +160,7 @@ async def run(
         recorder: Records the other effects of `body`.
         lookup: Calls the option `unknown`, and returns what `body` would have.
         preview: Describes the call in the timeline.
+        effect: Describes the call in a pause. It needs `lookup`.
     """
     run, ctx = current_run.get(), role_context()
     assert run is not None and ctx is not None
@@ -160,6 +176,8 @@ async def run(
     keywords = {**options, "retry": retry, "unknown": call.look_up if lookup and options.get("unknown") else None}
     # The arguments are prompts, or follow from recorded replies.
     keywords[flow.VARIES] = signatures.ALL
+    if effect is not None:
+        keywords[flow.HOLD] = Hold(effect.subject, effect.declaration, call.supply, effect.covers)
     # A model with tools of its own may have effects, which `"idempotent": False` declares.
     if (readonly := keywords.pop("readonly", False)) and options.get("idempotent"):
         keywords[flow.READONLY] = readonly
@@ -237,6 +255,10 @@ class _Call(previews.Described):
     async def look_up(self, _argument: Any) -> Any:
         assert self._lookup is not None
         return await self._record(self._lookup)
+
+    async def supply(self, value: Any, argument: Any) -> Any:
+        _supplied.set((value,))
+        return await self.look_up(argument)
 
     async def _record(self, body: Body) -> Any:
         attempt = current_attempt.get()

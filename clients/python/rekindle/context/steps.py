@@ -119,12 +119,12 @@ class Steps(Base):
         if not name.isascii():
             name = printable(name)
         limit_field, readonly, is_untracked, hedge = "", False, False, False
-        post = silence = None
+        post = silence = hold = None
         is_declared, varies = flow.DECORATED in kwargs, kwargs.pop(flow.VARIES, ())
         if kwargs:
             readonly, is_untracked = kwargs.pop(flow.READONLY, False), kwargs.pop(flow.UNTRACKED, False)
             post, silence = kwargs.pop(flow.POST, None), flow.take_heartbeat_timeout(fn, kwargs)
-            hedge = flow.take_hedge(fn, kwargs)
+            hedge, hold = flow.take_hedge(fn, kwargs), kwargs.pop(flow.HOLD, None)
             if is_declared and kwargs[flow.DECORATED][0] is None:
                 del kwargs[flow.DECORATED]
             else:
@@ -154,6 +154,8 @@ class Steps(Base):
         if compensate is not None:
             call.compensation = Compensation(call.key, name, compensate, args, 0, "", b"", undo_keywords, fn)
             call.reading = reading
+        if hold is not None:
+            call.hold = hold
         if hedge:
             hedging.check(call)
             call.hedge = True

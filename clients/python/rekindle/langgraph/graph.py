@@ -31,13 +31,15 @@ from ..ai.steps import Options
 from ..errors import OutcomeUnknown, UsageError
 from ..worker.scope import role_context
 from . import policies, streams, threads, values
-from .tasks import Settings, Task
+from .tasks import UNDECLARED, Settings, Task
 from .untracked import Untracked
 from .values import Writes
 
 Graph = TypeVar("Graph", bound=CompiledStateGraph[Any, Any, Any, Any])
 
 _HISTORY_ERROR = "a role does not have the history of a stored thread: read it inside a step"
+_PREBUILT_AGENTS = ("langgraph.prebuilt.chat_agent_executor", "langchain.agents.factory")
+"""The modules whose nodes only call a model."""
 
 
 def durable(
@@ -56,8 +58,8 @@ def durable(
         stream: Whether the text of its models goes to the session's stream. By default it does if a model streams.
             True makes the models stream.
         question: The signal, or the external role, that answers `interrupt`.
-        nodes: Step options by a node's name. A node is idempotent by default, unless its input ends with tool calls.
-        tool_step: Step options for the calls of a `ToolNode`. By default a tool runs at most once.
+        nodes: Step options by a node's name. A crash in a node pauses the session, unless it is `idempotent` or `readonly`.
+        tool_step: Step options for the calls of a `ToolNode`. By default a crash in a tool pauses the session.
         tools: Step options by a tool's name, such as `{"search": {"idempotent": True}}`.
 
     Raises:
@@ -275,7 +277,9 @@ class _Node:
     def _options(self, input: Any, is_router: bool) -> Options:
         if is_router:
             return {"idempotent": True, "readonly": True}
-        return {"idempotent": not _ends_with_tool_calls(input), **self._settings.nodes.get(self._name, {})}
+        own = self._settings.nodes.get(self._name, {})
+        is_model = getattr(getattr(self._node.bound, "afunc", None), "__module__", None) in _PREBUILT_AGENTS
+        return {"idempotent": not _ends_with_tool_calls(input), UNDECLARED: not (is_model or "idempotent" in own), **own}
 
     async def _call_tool(self, tools: ToolNode, call: Any, input_type: Any, runtime: Any) -> Any:
         async def invoke(config: RunnableConfig) -> Any:
@@ -296,7 +300,7 @@ class _Node:
         name, settings = call["name"], self._settings
         options = {**settings.tool_step, **settings.nodes.get(self._name, {}), **settings.tools.get(name, {})}
         try:
-            task = Task(f"tool.{name}:{call['id']}", invoke, runtime.config, settings, options, None)
+            task = Task(f"tool.{name}:{call['id']}", invoke, runtime.config, settings, options, None, tool=name)
             return await task.run(call["args"], look_up)
         except OutcomeUnknown:
             ctx = role_context()

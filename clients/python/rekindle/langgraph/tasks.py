@@ -20,7 +20,7 @@ from langgraph.pregel._algo import LazyAtomicCounter
 from ..ai import questions, state, steps
 from ..ai.failures import is_transient
 from ..ai.steps import Options
-from ..errors import UsageError
+from ..errors import OutcomeUnknown, UsageError
 from ..retry import Retry
 from ..worker.replay.scope import current_run
 from ..worker.steps import current_attempt
@@ -29,6 +29,9 @@ from .functions import TaskResults
 from .listener import Listener, StreamingListener, repeat_usage
 from .policies import Body
 from .timeline import TaskPreview
+
+UNDECLARED = "undeclared"
+"""The option of a node that runs again after a transient error of its model, but not after a crash."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -68,7 +71,7 @@ class Task(steps.Recorder):
     """
 
     def __init__(
-        self, name: str, body: Body, config: RunnableConfig, settings: Settings, options: Options, input: Any
+        self, name: str, body: Body, config: RunnableConfig, settings: Settings, options: Options, input: Any, tool: str = ""
     ) -> None:
         run, runtime = current_run.get(), config[CONF][keys.CONFIG_KEY_RUNTIME]
         assert run is not None
@@ -76,7 +79,9 @@ class Task(steps.Recorder):
         self._body = body
         self._config = config
         self._settings = settings
-        self._options = options
+        self._options = {key: value for key, value in options.items() if key != UNDECLARED}
+        self._is_undeclared = bool(options.get(UNDECLARED))
+        self._effect = _effect("tool", tool) if tool else _effect("node", name)
         self._handlers = get_async_callback_manager_for_config(config).handlers
         self._checkpoints = nested.Checkpoints(name, config, _own_namespace(name, config))
         self._store = stores.StoreWrites(run, runtime.store)
@@ -139,12 +144,17 @@ class Task(steps.Recorder):
         return outcome, values.decode(record)
 
     async def _request(self, argument: Any, lookup: Body) -> Any:
-        options, self._notes = self._next_options(), None
+        options = self._next_options()
         self._is_idempotent = bool(options.get("idempotent"))
+        if self._is_undeclared:
+            options = {**options, "idempotent": False}
+        pending = [tool for tool in self._pending_tools() if not self._may_repeat(tool)]
+        effect = _effect("tool", pending[0]) if pending and not self._is_undeclared else self._effect
         context, find = self._config[CONF][keys.CONFIG_KEY_RUNTIME].context, partial(self._look_up, lookup)
+        self._notes = None
         try:
             result = await steps.run(
-                self._name, self._step, options, argument, context, recorder=self, lookup=find, preview=self._preview
+                self._name, self._step, options, argument, context, recorder=self, lookup=find, preview=self._preview, effect=effect
             )
         except Exception as error:
             if self._notes is not None:
@@ -158,9 +168,12 @@ class Task(steps.Recorder):
         if self._notes and "events" in self._notes:
             await self._events.deliver(self._notes["events"], self._is_replayed)
 
+    def _pending_tools(self) -> list[str]:
+        """Those that an invoked graph runs next."""
+        return [tool for tools in (self._notes or {}).get("graphs", {}).get("tools", {}).values() for tool in tools]
+
     def _next_options(self) -> Options:
-        pending = (self._notes or {}).get("graphs", {}).get("tools", {})
-        if not all(self._may_repeat(tool) for tools in pending.values() for tool in tools):
+        if not all(map(self._may_repeat, self._pending_tools())):
             return {**self._options, "idempotent": False}
         if self._options.get("idempotent"):
             return {"retry": Retry(on=self._is_transient_model_error, attempts=10, initial=1), **self._options}
@@ -223,6 +236,8 @@ class Task(steps.Recorder):
         call, publishing = attempt.call, None
         if self._origin is not None:
             call.origin, call.execution = self._origin
+            if self._is_undeclared and self._is_replayed and self._running is None and attempt.true_number == 1:
+                raise OutcomeUnknown(f"a crash interrupted node `{self._name}`, and its effect may have happened")
         self._input.begin()
         self._ending = {}
         running = self._running = self._running or self._start()
@@ -330,17 +345,21 @@ class Task(steps.Recorder):
         own, namespace = self._config["metadata"], metadata.get("langgraph_checkpoint_ns", "")
         if namespace == own.get("langgraph_checkpoint_ns") or not self._is_idempotent or self._may_repeat(tool):
             return
-        problem = f"a crash would repeat the tool `{tool}` of a graph that `{self._name}` invokes"
+        problem = f"a {'retry' if self._is_undeclared else 'crash'} would repeat the tool `{tool}` of a graph that `{self._name}` invokes"
         remedy = "declare whether the node or the tool is `idempotent` in `durable`"
         is_recorded = self._gate.is_enabled and namespace.rpartition("|")[0] in self._checkpoints.pending_tools
         attempt = current_attempt.get()
-        may_have_run = attempt is not None and (attempt.call.follows_crash or attempt.number > 1)
+        may_have_run = attempt is not None and ((attempt.call.follows_crash and attempt.call.idempotent) or attempt.number > 1)
         if may_have_run and not is_recorded and self._has_checkpoints and self._name == own.get("langgraph_node"):
             raise _Refusal(
                 f"{problem}, because that graph has `checkpointer=False` or its own `thread_id`, or blocks an `async` "
                 f"node with `invoke`: change that, or {remedy}"
             )
         steps.warn(f"{problem}: {remedy}")
+
+
+def _effect(kind: str, name: str) -> steps.Effect:
+    return steps.Effect(f"{kind} `{name}`", f'durable(..., {kind}s={{"{name}": OPTIONS}})')
 
 
 def _own_namespace(name: str, config: RunnableConfig) -> str:

@@ -19,6 +19,7 @@ from openai.types.responses import ResponseTextDeltaEvent
 from ..ai import steps
 from ..codecs import exact
 from ..errors import OutcomeUnknown, PayloadError, StepTimeout, UsageError
+from ..worker.values.residents import closure
 from .protocol_tools import MessageTool, ProtocolTools
 from .settings import Settings
 from .timeline import ModelPreview
@@ -179,8 +180,9 @@ async def _invoke_tool(tool: FunctionTool, run: Settings, original: Function, co
         return result
 
     # The SDK's answer to an exception asks the model to try again.
+    effect = _effect(f"tool `{name}`", name)._replace(covers=(OutcomeUnknown,) if has_sdk_timeout else (OutcomeUnknown, StepTimeout))
     try:
-        return await steps.run(key, invoke, options, parse(arguments), context.context, recorder=usage, lookup=look_up)
+        return await steps.run(key, invoke, options, parse(arguments), context.context, recorder=usage, lookup=look_up, effect=effect)
     except OutcomeUnknown:
         return steps.INTERRUPTED
     except StepTimeout:
@@ -190,6 +192,10 @@ async def _invoke_tool(tool: FunctionTool, run: Settings, original: Function, co
         if options.get("idempotent"):
             raise
         return steps.TIMED_OUT
+
+
+def _effect(subject: str, tool: str) -> steps.Effect:
+    return steps.Effect(subject, f'Runner.run(..., tools={{"{tool}": OPTIONS}})')
 
 
 def parse(arguments: str | None) -> Any:
@@ -217,8 +223,14 @@ async def _hand_off(handoff: Handoff[Any, Any], run: Settings, original: Functio
     async def invoke() -> None:
         await original(context, arguments)
 
-    options = {"idempotent": True, **run.tools.get(handoff.tool_name, {})}
-    await steps.run(f"handoff.{handoff.agent_name}", invoke, options, parse(arguments), context.context)
+    async def look_up() -> None:
+        await steps.look_up(options, **parse(arguments))
+
+    # `handoff()` keeps the callback only in a closure.
+    has_callback = any(dict(closure(it)).get("on_handoff") for it in (original, *getattr(original, "args", ())))
+    options = {"idempotent": not has_callback, **run.tools.get(handoff.tool_name, {})}
+    effect = _effect(f"the `on_handoff` of `{handoff.tool_name}`", handoff.tool_name)
+    await steps.run(f"handoff.{handoff.agent_name}", invoke, options, parse(arguments), context.context, lookup=look_up, effect=effect)
     return target
 
 

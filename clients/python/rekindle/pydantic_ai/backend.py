@@ -119,6 +119,7 @@ class Backend(JournalCallableOperationBackend[Options]):
                 tool.run,
                 {"state": params.ctx.deps, "recorder": tool, "lookup": tool.look_up, "preview": tool},
             )
+            extras["effect"] = steps.Effect(f"tool `{params.name}`", f'metadata={{"{METADATA_KEY}": OPTIONS}}')
             name = f"{name.partition('__')[0]}__tool.{params.name}"
             argument = to_jsonable_python(params.tool_args, serialize_unknown=True, bytes_mode="base64")
         elif isinstance(params, ModelRequestParams):

@@ -44,7 +44,7 @@ class Durability(BaseDurabilityCapability[AgentDepsT]):
         approver: The signal, or the external role, that decides on tool calls which need approval. By default the run
             ends with `DeferredToolRequests`.
         model_step: Step options for model requests. By default they are idempotent, and transient errors are retried.
-        tool_step: Step options for all tools. By default a tool runs at most once.
+        tool_step: Step options for all tools. By default a crash in a tool pauses the session.
         models: Further model instances that a run may select, by name.
         event_stream_handler: Receives the run's events inside steps, so a replay does not repeat them.
         name: Begins the names of the steps. Default: the agent's name, or `agent`.

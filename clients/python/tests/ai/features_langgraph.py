@@ -196,19 +196,26 @@ async def blocking_graphs(world):
     return await invoke(world, build(world, chain(node)))
 
 
+UNRECORDED = {"stop": "its effect may have happened", "when": "after a crash"}
+RESUMING = {"nodes": {"n0": {"idempotent": True}}, "tools": {"pay": {"idempotent": False}}}
+
+
 @features.add()
 async def invoked_agent(world):
-    """An agent that a node invokes, with a crash after its tool."""
-    return await chat(world, build(world, delegating(agent(world, payment(world), before=world.crash).compile())))
+    """An agent that an idempotent node invokes, with a crash after its tool."""
+    return await chat(world, build(world, delegating(agent(world, payment(world), before=world.crash).compile()), RESUMING))
 
 
-@features.add(stop="its effect may have happened", when="after the crash")
+@features.add(stop="tool `pay` was interrupted", when="after the crash")
 async def invoked_agent_in_doubt(world):
     """The same, with a crash in the tool."""
-    return await chat(world, build(world, delegating(agent(world, payment(world, crashes=True)).compile())))
+    return await chat(world, build(world, delegating(agent(world, payment(world, crashes=True)).compile()), RESUMING))
 
 
-UNRECORDED = {"stop": "a crash would repeat the tool `pay`", "when": "after a crash, and warns in the first run"}
+@features.add(**UNRECORDED)
+async def undeclared_invoked_agent(world):
+    """An agent that any other node invokes."""
+    return await chat(world, build(world, delegating(agent(world, payment(world), before=world.crash).compile())))
 
 
 @features.add(**UNRECORDED)
@@ -227,9 +234,9 @@ async def stateless_agent_at_most_once(world):
 
 @features.add()
 async def stateless_agent_with_idempotent_tool(world):
-    """The same, with an idempotent tool."""
+    """The same, in an idempotent node."""
     inner = agent(world, payment(world)).compile(checkpointer=False)
-    return await chat(world, build(world, delegating(inner), {"tools": {"pay": {"idempotent": True}}}))
+    return await chat(world, build(world, delegating(inner), {"nodes": {"n0": {"idempotent": True}}}))
 
 
 @features.add(**UNRECORDED)

@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 from mock_model import API_KEY, assistant
 
-from rekindle.ai.steps import INTERRUPTED
 from tools.cluster import TIMEOUT, Dev, until
 
 ANSWER = "Oslo has 12 degrees; Lisbon has 18 degrees; booked Lisbon"
@@ -63,6 +62,25 @@ def approve(handle):
     handle.send("approve", True, question=question)
 
 
+def finish(cluster, handle):
+    """Approves the booking, and runs it again if a crash has interrupted it. Returns the result and the number of pauses."""
+    pauses, is_approved = 0, False
+
+    def needs_attention():
+        info = handle.status()
+        return info if info.finished or info.status == "paused" or (info.questions and not is_approved) else None
+
+    while not (info := until(needs_attention)).finished:
+        if info.status == "paused":
+            pauses += 1
+            name = info.reason.partition("step `")[2].partition("`")[0]
+            cluster.cli("session", "repair", handle.id, "--step", name, "--confirm", name)
+        else:
+            approve(handle)
+            is_approved = True
+    return handle.result(TIMEOUT), pauses
+
+
 def test_a_death_in_mid_stream_retracts_tokens_and_an_approval_waits_without_a_worker(cluster, model, tmp_path):
     hold, events = threading.Event(), []
 
@@ -99,21 +117,14 @@ def test_a_worker_dies_at_every_event(cluster, framework, model, tmp_path):
             file.unlink(missing_ok=True)
         handle = cluster.begin(f"trip@{number}")
         with reading(handle, []) as text:
-            if (
-                until(lambda it=handle: (info := it.status()).questions or info.finished)
-                and not handle.status().finished
-            ):
-                approve(handle)
-            answer = handle.result(TIMEOUT)
+            answer, pauses = finish(cluster, handle)
         if not marker.exists():
             assert number > 12
             return
         print(number, event := marker.read_text())
         # The cluster has recorded the beginning of a tool that runs at most once, and cannot know more.
         is_interrupted = event.startswith("run") and "tool.book" in event
-        # Pydantic AI passes a tool's failure to the model as an object.
-        outcomes = [INTERRUPTED, f'{{"error":"{INTERRUPTED}"}}'] if is_interrupted else ["booked Lisbon"]
-        assert answer in [ANSWER.replace("booked Lisbon", outcome) for outcome in outcomes], event
+        assert (answer, pauses) == (ANSWER, int(is_interrupted)), event
         assert text.result() == PREAMBLE + answer, event
         assert [len(request.results) for request in model.finished] == [0, 2, 3], event
-        assert model.effects == ([] if is_interrupted else ["book Lisbon"]), event
+        assert model.effects == ["book Lisbon"], event

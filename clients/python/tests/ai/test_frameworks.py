@@ -14,7 +14,6 @@ from support import workflow
 import rekindle
 import rekindle.testing
 from rekindle.ai import steps, versions
-from rekindle.ai.steps import INTERRUPTED
 from rekindle.testing.plan import Crash
 from tools.cluster import ROOT, SDK
 
@@ -47,12 +46,13 @@ def test_only_true_approves(assist, model, answer):
     assert model.effects == []
 
 
-def test_an_interrupted_tool_is_not_repeated_and_the_model_learns_that(assist, model, sessions):
+def test_an_interrupted_tool_pauses_before_the_model_can_call_it_again(assist, model, sessions):
     first = sessions.run(assist, "plan a trip", signals={"approve": True})
     key = [key for _, key in first.steps if "tool.book" in key][-1]
-    first.steps.popitem()  # The model answers again.
-    assert sessions.result(sessions.again(first, Crash("assist", step=key))).count(INTERRUPTED) == 1
-    assert model.effects == ["book Lisbon"]
+    first.steps.popitem()  # The model would answer again.
+    with pytest.raises(rekindle.SessionPaused, match='tool `book` was interrupted.*{"idempotent": True}'):
+        sessions.again(first, Crash("assist", step=key))
+    assert (model.effects, len(model.requests)) == (["book Lisbon"], 3)
 
 
 def test_a_rate_limit_is_retried_after_its_retry_after(assist, model):

@@ -190,7 +190,7 @@ def test_a_failed_run_is_stored_and_a_restart_retries_only_its_node():
         return {"log": ["up"]}
 
     saver, policy = Database(), RetryPolicy(initial_interval=100, max_attempts=2, jitter=False)
-    graph = durable(chain(lambda state: {"log": [len(seen)]}, flaky, retry_policy=policy).compile(checkpointer=saver))
+    graph = durable(chain(lambda state: {"log": [len(seen)]}, flaky, retry_policy=policy).compile(checkpointer=saver), nodes={"n1": {"idempotent": True}})
     report = simulate(workflow(lambda ctx: graph.ainvoke({"log": []}, THREAD)))
     assert report.result == asyncio.run(graph.aget_state(THREAD)).values == {"log": [0, "up"]}
     assert seen[2].checkpoint["channel_values"]["log"] == [0] and report.elapsed.total_seconds() >= 100
@@ -215,14 +215,18 @@ def test_a_session_continues_the_subgraph_memory_of_a_plain_run():
     assert run(workflow(lambda ctx: durable(plain).ainvoke({"log": []}, THREAD))) == {"log": [[0], [0, 1]]}
 
 
-def test_a_node_keeps_its_idempotency_key_when_it_resumes_a_graph():
+def test_only_an_idempotent_node_resumes_a_graph_after_a_crash_and_keeps_its_key():
     keys, inner = [], chain(*[lambda state: {"log": [rekindle.step_cancelled()]}] * 2).compile()
 
     def node(state):
         keys.append(rekindle.idempotency_key())
         return inner.invoke(state)
 
-    assert run(invoking(durable(chain(node).compile())), crash="everywhere") == {"log": [False, False]}
+    graph = chain(node).compile()
+    assert run(invoking(durable(graph)), crash="everywhere") == {"log": [False, False]}
+    assert len(keys) == 1
+    keys.clear()
+    assert run(invoking(durable(graph, nodes={"n0": {"idempotent": True}})), crash="everywhere") == {"log": [False, False]}
     assert len(keys) > 3 and len(set(keys)) == 1
 
 

@@ -10,7 +10,6 @@ from openai import AsyncOpenAI
 from support import calling, workflow
 
 import rekindle
-from rekindle.ai.steps import TIMED_OUT
 from rekindle.openai_agents import Runner
 from rekindle.testing import run, simulate
 from rekindle.testing.plan import Crash
@@ -99,7 +98,9 @@ def test_the_model_is_not_told_to_repeat_a_tool_that_may_have_succeeded(model):
     model.script = calling(("pay", {}), ("ship", {}))
     agent = Agent("shop", model="mock", tools=[pay, ship])
     main = workflow(lambda ctx: _output(Runner.run(agent, "buy", tools={"ship": {"timeout": 0.01}})))
-    assert run(main) == f"receipt 7|{TIMED_OUT}"
+    with pytest.raises(rekindle.SessionPaused, match="tool `ship` timed out"):
+        run(main)
+    assert [request.results for request in model.requests] == [[], ["receipt 7"]]
 
 
 def test_an_agent_as_a_tool_and_a_guardrail_are_recorded(model, sessions):

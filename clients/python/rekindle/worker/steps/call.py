@@ -11,6 +11,7 @@ from ...retry import Retry
 from ...roles import Reading
 from ..transport.introspection import Answer
 from .compensations import Compensation
+from .holds import Hold
 
 if TYPE_CHECKING:
     from ..replay.run import RoleRun
@@ -33,6 +34,7 @@ class Call:
     """If the cluster performs it, the field that says so and the signal's payload."""
     heartbeat_timeout: float | None = None
     hedge = False
+    hold: Hold | None = None
 
     def __init__(self, run: RoleRun, key: str, name: str, function: Callable[..., Any], args: tuple[Any, ...] = ()):
         self.run = run
@@ -96,6 +98,12 @@ class Call:
     def is_unkeyed(self) -> bool:
         """Whether it is reversible, and its provider recognises it by something other than its idempotency key."""
         return self.compensation is not None and bool(self.idempotent or self.unknown) and not self.has_read_key
+
+    @property
+    def may_pause(self) -> bool:
+        """Whether its caller is waiting, in a session that is not stopping."""
+        link = self.run.link
+        return not (self.answer.done() or link.is_stopped or link.is_cancelled or link.is_aborted or self.run.start.get("stopping"))
 
     def roots(self) -> tuple[Any, ...]:
         """The objects that the step is given."""

@@ -22,7 +22,7 @@ from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
 from ..values import leaves, mutations, previews
 from ..values.fingerprint import fingerprint
-from . import changed_objects, hedging, intents, readings, signatures, variables
+from . import changed_objects, hedging, holds, intents, readings, signatures, variables
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
@@ -405,6 +405,10 @@ class Step:
                 self._unreceived = (exact.decode(content_type, body),)
         elif not may_continue:
             return
+        elif content_type == holds.CONTENT_TYPE:
+            self._in_doubt = True
+            if not call.answer.done():
+                self._request_attempt()
         elif call.run.rules.settles_calls and self._was_cut_short(bool(content_type)):
             self._was_rejoined = False
             if not call.answer.done():

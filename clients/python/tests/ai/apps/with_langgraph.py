@@ -23,7 +23,8 @@ def think(state: MessagesState):
 
 builder = StateGraph(MessagesState).add_node(think).add_node("tools", ToolNode([travel.weather, book]))
 builder.add_edge(START, "think").add_conditional_edges("think", tools_condition).add_edge("tools", "think")
-graph = durable(builder.compile(), stream=True, question="approve", tools={"weather": {"idempotent": True}})
+repeatable = {"nodes": {"think": {"readonly": True}}, "tools": {"weather": {"idempotent": True}}}
+graph = durable(builder.compile(), stream=True, question="approve", **repeatable)
 app = rekindle.App("with_langgraph")
 
 

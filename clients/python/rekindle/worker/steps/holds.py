@@ -1,0 +1,36 @@
+"""Pauses the session inside a step that may have acted, if its caller could simply call again, as a model does.
+
+The outcome has no error to raise. Each replay makes another attempt, which finds the step in doubt, and so pauses again
+unless a release has declared the step idempotent or given it a lookup, or an operator has supplied its result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
+
+from ...errors import OutcomeUnknown, StepTimeout
+
+CONTENT_TYPE = "application/vnd.rekindle.held"
+
+
+class Hold(NamedTuple):
+    """How a step of a framework pauses."""
+
+    subject: str
+    """Such as "tool `refund`"."""
+    declaration: str
+    """Where the app sets its step options, with `OPTIONS` in their place."""
+    supply: Callable[..., Awaitable[object]]
+    """Takes an operator's value and the step's arguments, and returns the step's result."""
+    covers: tuple[type[BaseException], ...] = (OutcomeUnknown,)
+
+    def reason(self, error: BaseException) -> str:
+        """The agent adds the commands."""
+        cause = "timed out" if isinstance(error, StepTimeout) else "was interrupted"
+        repeatable, lookup = (self.declaration.replace("OPTIONS", it) for it in ('{"idempotent": True}', '{"unknown": find}'))
+        return (
+            f"{self.subject} {cause}, and its effect may have happened, so it does not run again. If it is safe to run "
+            f"twice, declare `{repeatable}`, release and resume; `{lookup}` looks the result up instead. Otherwise ask "
+            "its provider, and repair the step with what it returned, or with `--confirm NAME` in place of `--result` to run it again"
+        )
