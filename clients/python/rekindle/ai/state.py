@@ -14,6 +14,7 @@ from .. import codecs
 from ..codecs import exact
 from ..errors import PayloadError
 from ..worker.steps import current_attempt
+from ..worker.values import holders
 
 Change = tuple[Any, str, Any]
 """A field's name, with `set` or `fill` and an encoded value, `inner` and the changes of its fields, or `delete`."""
@@ -37,7 +38,7 @@ def snapshot(state: object) -> Snapshot:
     return fields
 
 
-def changes(state: object, before: Snapshot, report_loss: Callable[[Any], None]) -> list[Change]:
+def changes(state: object, before: Snapshot, report_loss: Callable[[Any, Any], None]) -> list[Change]:
     """The fields that differ from a snapshot. `report_loss` gets those that can no longer be encoded."""
     fields = _fields(state)
     found: list[Change] = [(name, "delete", None) for name in before if name not in fields]
@@ -48,7 +49,7 @@ def changes(state: object, before: Snapshot, report_loss: Callable[[Any], None])
         if old is not None and old.value is value and old.inner is not None:
             found.append((name, "inner", changes(value, old.inner, report_loss)))
         elif encoded is None:
-            report_loss(name)
+            report_loss(name, value)
         else:
             is_filled = old is not None and old.value is value and isinstance(value, list | dict | set)
             found.append((name, "fill" if is_filled else "set", encoded))
@@ -98,12 +99,10 @@ class Tracker:
         apply(self._state, changed)
 
 
-def _report_loss(field: object) -> None:
-    if (attempt := current_attempt.get()) is not None:
-        attempt.call.run.link.warn_once(
-            f"a tool changed the field `{field}` of `deps` or `context` to a value that cannot be saved, so a replay "
-            "does not repeat that change"
-        )
+def _report_loss(field: object, value: object) -> None:
+    """Each process has its own connections."""
+    if (attempt := current_attempt.get()) is not None and not holders.reaches_resource([value]):
+        attempt.loss = f"what it stored in the field `{field}` of `deps`, `context` or the state cannot be encoded"
 
 
 def _encode(value: object) -> tuple[str, bytes] | None:

@@ -204,9 +204,9 @@ class Instance:
                 return
             except mutations.Unrepeatable as error:
                 self._diverge(
-                    f"{step.call.place}: step `{step.call.name}` changed an object that it was given, and the replay "
-                    f"cannot repeat that: {error}; return the new value from the step instead"
-                    + ", and resume this session with `--accept-changes`" * run.rules.checks_changes
+                    f"{step.call.place}: step `{step.call.name}` changed an object that it was given, and a replay "
+                    f"cannot repeat that: {error}; return the new value from the step instead, and resume this "
+                    "session with `--accept-changes`, which continues without the change"
                 )
             run.tasks.notify()
         elif kind == "cancel":

@@ -33,8 +33,7 @@ from .packing import undecorated
 
 _LITERALS = (bool, int, float, str, type(None))
 _CALLBACK_PATH = re.compile(rb"callbacks(?:/|%2F)[\w.~%:@-]{1,800}?(?:/|%2F)([0-9a-f]{32})")
-_CLIENTS = ("Client", "Connection", "Pool")
-_LIBRARY_RESOURCES = (*_CLIENTS, *"Channel Cursor Engine Executor PoolManager Redis SMTP Session Stub".split())
+_LIBRARY_RESOURCES = tuple("Channel Client Connection Cursor Engine Executor Pool PoolManager Redis SMTP Session Stub".split())
 _RESOURCE_MODULES = frozenset(
     "_queue _thread asyncio.events asyncio.locks asyncio.queues logging multiprocessing.synchronize queue rekindle.app "
     "socket ssl threading".split()
@@ -54,7 +53,7 @@ class Request:
         self._omitted: list[dict[str, Any]] = []
         self.digest = self._value(partial(call.function, *call.arguments, **call.keywords))
         self.hidden = self._digest_omitted() if self._omitted else ""
-        """Covers the attributes that `digest` omits for the name of their class. A claim is reported if it differs."""
+        """Covers the settings of libraries' clients, which `digest` omits. A claim is reported if it differs."""
 
     def _digest_omitted(self) -> str:
         is_opaque, tokens = self.is_opaque, set(self.tokens)
@@ -133,11 +132,7 @@ class Request:
         if not is_own_class(cls, self._residents.packages):
             self.is_opaque = True
             return None
-        if not cls.__name__.endswith(_CLIENTS):
-            return self._fields(attributes)
-        configuration = _configuration(cls, attributes)
-        self._omitted.append({name: it for name, it in attributes.items() if configuration.keys().isdisjoint((name, name.lstrip("_")))})
-        return self._fields(configuration)
+        return self._fields(attributes)
 
     def _fields(self, fields: Mapping[str, Any]) -> object:
         return [(name, self._value(fields[name])) for name in sorted(fields)]
@@ -191,13 +186,6 @@ def _without_connection(value: object, attributes: dict[str, Any]) -> dict[str, 
     cls: type = type(value)
     declared = connections.declared(cls) or ()
     return {name: item for name, item in attributes.items() if name not in declared}
-
-
-def _configuration(cls: type, attributes: dict[str, Any]) -> dict[str, Any]:
-    """The arguments with which a client of the app was created, if it has kept them all. The rest is bookkeeping."""
-    kept = {name.lstrip("_"): value for name, value in attributes.items()}
-    parameters = inspect.signature(cls).parameters
-    return {name: kept[name] for name in parameters} if set(parameters) <= set(kept) else attributes
 
 
 def _settings(resource: object) -> dict[str, Any]:

@@ -8,6 +8,7 @@ import time
 from json.encoder import encode_basestring_ascii as quote
 from types import FrameType
 from typing import TYPE_CHECKING, Any, Literal
+from zlib import crc32
 
 from ...codecs import Body, exact, failures
 from ...errors import PayloadError
@@ -22,7 +23,7 @@ from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
 from ..values import leaves, mutations, previews
 from ..values.fingerprint import fingerprint
-from . import changed_objects, hedging, holds, intents, readings, signatures, variables
+from . import hedging, holds, intents, readings, signatures, variables
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
@@ -424,12 +425,14 @@ class Step:
         call, run = self.call, self.call.run
         try:
             if is_replayed and not mutations.repeat(call.roots(), changes, is_shared, self._table.repeated_changes):
-                changed_objects.warn_of_skipped_change(call)
-            elif run.rules.checks_changes and not (is_replayed or is_shared):
-                mutations.check(changes)
+                run.warn_of_replay(
+                    f"change/{crc32(call.name.encode(errors='replace')):x}",
+                    f"{call.place}: step `{call.name}` changed an object that holds a connection, and a replay does not "
+                    "repeat that change; tell the class's data from its connection with `@rekindle.connection_state`",
+                )
+            is_checked = run.rules.checks_changes and not is_replayed
+            mutations.check([change for change in changes if is_checked or not change.path], is_shared)
         except mutations.Unrepeatable:
-            if not run.rules.checks_changes:
-                raise
             if run.memos.get(consent := f"unrepeated/{call.name}") is None:
                 if run.start.get("stopping") and not run.link.is_cancelled and run.recorded.answers <= 1:
                     # The first run has paused here, so the stop finds the role at this call.

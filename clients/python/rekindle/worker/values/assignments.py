@@ -1,15 +1,94 @@
-"""Finds the variables that a function assigns with `nonlocal`."""
+"""What the code of a step can do to its objects. The watch sees that an object has changed, but not who has changed it."""
 
 from __future__ import annotations
 
+import contextlib
 import dis
-from functools import lru_cache
-from types import CodeType
+import inspect
+import sys
+from collections.abc import Iterable
+from functools import lru_cache, partial
+from itertools import takewhile
+from types import CodeType, FunctionType, MethodType, ModuleType
+from typing import Any, NamedTuple
+
+from ...source_files import is_own
+
+_ITEM_OPERATIONS = frozenset(("STORE_SUBSCR", "DELETE_SUBSCR", "STORE_SLICE"))
+_ITEM_METHODS = frozenset(
+    name for cls in (list, dict, set) for name in vars(cls) if not any(hasattr(it, name) for it in (tuple, frozenset))
+) - {"get", "items", "keys", "values", "fromkeys"}
+_TESTS = ("COMPARE_OP", "CONTAINS_OP", "IS_OP", "JUMP_IF", "POP_JUMP", "TO_BOOL", "UNARY_NOT")
+_CONSTRUCTORS = frozenset(("__init__", "__post_init__"))
+
+
+class Operations(NamedTuple):
+    """Of some functions."""
+
+    names: frozenset[str] = frozenset()
+    """All attributes and global variables that they use."""
+    variables: frozenset[str] = frozenset()
+    """Those that they assign with `nonlocal`."""
+    assigned: frozenset[str] = frozenset()
+    tested: frozenset[str] = frozenset()
+    """The attributes on which they branch."""
+    changes_items: bool = False
+
+    def assigns(self, attribute: str) -> bool:
+        """Whether they may."""
+        return attribute in self.assigned or "setattr" in self.names
+
+
+def of_step(objects: Iterable[Any]) -> Operations:
+    """Covers the functions among a step's objects, and the app's functions and methods that those name."""
+    pending = list(objects)
+    owners: set[Any] = {base for cls in set(map(type, pending)) for base in cls.__mro__ if is_own(sys.modules.get(base.__module__))}
+    pending += (it for cls in owners for name, it in vars(cls).items() if name.startswith("__") and name not in _CONSTRUCTORS)
+    found: dict[CodeType, Operations] = {}
+    while pending:
+        function = _function(pending.pop())
+        if function is not None and function.__code__ not in found and is_own(sys.modules.get(function.__module__)):
+            names = found.setdefault(function.__code__, _of_code(function.__code__)).names
+            variables = [function.__globals__.get(name) for name in names]
+            owners.update(it for it in variables if type(it) is ModuleType and is_own(it))
+            pending += variables + [vars(owner).get(name) for owner in owners for name in names]
+    return _union(found.values())
+
+
+def _function(value: Any) -> FunctionType | None:
+    while type(value) in (partial, MethodType, property, staticmethod, classmethod):
+        value = value.func if type(value) is partial else value.fget if type(value) is property else value.__func__
+    if type(value) is FunctionType:
+        with contextlib.suppress(ValueError):
+            value = inspect.unwrap(value)
+    return value if type(value) is FunctionType else None
 
 
 @lru_cache(maxsize=1024)
-def nonlocals(code: CodeType) -> frozenset[str]:
-    """Includes the assignments of its nested functions."""
-    own = {it.argval for it in dis.get_instructions(code) if it.opname in ("STORE_DEREF", "DELETE_DEREF")}
-    nested = (nonlocals(constant) for constant in code.co_consts if isinstance(constant, CodeType))
-    return frozenset(own.union(*nested).intersection(code.co_freevars))
+def _of_code(code: CodeType) -> Operations:
+    """Includes its nested functions."""
+    instructions = list(dis.get_instructions(code))
+    tested = {it.argval for at, it in enumerate(instructions) if it.opname == "LOAD_ATTR" and _is_test(instructions[at + 1 : at + 5])}
+    if not {"getattr", "hasattr"}.isdisjoint(code.co_names):
+        tested.update(it for it in code.co_consts if isinstance(it, str))
+    own = Operations(
+        frozenset(code.co_names),
+        frozenset(it.argval for it in instructions if it.opname in ("STORE_DEREF", "DELETE_DEREF")),
+        frozenset(it.argval for it in instructions if it.opname in ("STORE_ATTR", "DELETE_ATTR")),
+        frozenset(tested),
+        any(it.opname in _ITEM_OPERATIONS for it in instructions) or not _ITEM_METHODS.isdisjoint(code.co_names),
+    )
+    whole = _union([own, *(_of_code(it) for it in code.co_consts if isinstance(it, CodeType))])
+    return whole._replace(variables=whole.variables.intersection(code.co_freevars))
+
+
+def _is_test(following: list[dis.Instruction]) -> bool:
+    """Whether the value that precedes these instructions is an operand of a comparison, or a condition."""
+    operands = list(takewhile(lambda it: it.opname.startswith(("LOAD_", "COPY", "EXTENDED_ARG")), following))
+    return len(operands) < len(following) and following[len(operands)].opname.startswith(_TESTS)
+
+
+def _union(parts: Iterable[Operations]) -> Operations:
+    names, variables, assigned, tested, changes_items = zip(Operations(), *parts, strict=True)
+    union = frozenset[str]().union
+    return Operations(union(*names), union(*variables), union(*assigned), union(*tested), any(changes_items))

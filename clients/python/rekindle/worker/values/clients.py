@@ -15,12 +15,9 @@ from typing import Any, TypeVar
 
 from ... import connections
 from ...codecs import state
-from ...codecs.references import names_in
 from . import kinds
 
 Entry = TypeVar("Entry")
-
-_CONSTRUCTORS = ("__init__", "__post_init__", "model_post_init")
 
 _filled: dict[int, set[str]] = {}
 _unset: dict[int, set[str]] = {}
@@ -63,18 +60,6 @@ def observe(resident: object, attributes: Mapping[str, Any]) -> None:
     unset.update(name for name, value in attributes.items() if state.is_unset(value))
 
 
-def is_login(client: object, name: str, has_connected: bool, role: object) -> bool:
-    """Whether an attribute that a step has filled in describes the connection, and not the role's data.
-
-    Without a declaration, it does if the functions in the role's module leave it to the class. A public field is data, unless the step has also
-    stored a connection.
-    """
-    cls: type = type(client)
-    if connections.declared(cls) is not None or name in _names_in_module(role):
-        return False
-    return has_connected or name.startswith("_") or (name not in (state.declared(cls) or ()) and name in _names_in_methods(cls))
-
-
 @lru_cache(maxsize=1024)
 def parameters(cls: type) -> dict[str, bool]:
     """Those of its constructors, each with whether its default is unset."""
@@ -96,19 +81,3 @@ def entry(table: dict[int, Entry], owner: object, create: Callable[[], Entry]) -
             weakref.finalize(owner, table.pop, id(owner), None)
             table[id(owner)] = create()
     return table[id(owner)] if id(owner) in table else create()
-
-
-@lru_cache(maxsize=256)
-def _names_in_methods(cls: type) -> frozenset[str]:
-    members = (member for base in cls.__mro__ for name, member in vars(base).items() if name not in _CONSTRUCTORS)
-    return _names_in(member.fget if isinstance(member, property) else member for member in members)
-
-
-def _names_in_module(role: object) -> frozenset[str]:
-    neighbours = list(getattr(role, "__globals__", {}).values())
-    return _names_in([role, *(it for it in neighbours if type(it) is FunctionType and it.__module__ == role.__module__)])
-
-
-def _names_in(members: Iterable[Any]) -> frozenset[str]:
-    functions = (inspect.unwrap(member) for member in members if type(member) is FunctionType)
-    return frozenset(name for function in functions if hasattr(function, "__code__") for name in names_in(function.__code__))

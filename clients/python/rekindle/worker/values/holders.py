@@ -1,4 +1,4 @@
-"""Decides which attributes of an object with a connection a replay restores, and remembers what it has done to each."""
+"""Decides which attributes of an object with a connection a replay restores."""
 
 from __future__ import annotations
 
@@ -17,8 +17,6 @@ from .clients import entry
 
 _withheld: dict[int, dict[str, tuple[Any, Any]]] = {}
 """By holder and attribute: the value that a replay has left, and the recorded one."""
-_restored: dict[int, set[str]] = {}
-"""By holder, or by class if that has no weak references: the undeclared attributes of which no step has warned yet."""
 _skipped: dict[int, list[None]] = {}
 """The holders of which a replay has skipped a change, which may have stored a connection."""
 _ABSENT = object()
@@ -52,17 +50,28 @@ def leaves_alone(holder: object, name: str, is_whole: bool) -> bool:
 
 def has_only_locks(holder: object) -> bool:
     """Whether it is no client: neither it nor its nearest members hold a connection, and its class declares none."""
-    if is_declared(holder) or id(holder) in _skipped:
-        return False
-    found, seen = [holder], {id(holder)}
+    return not (is_declared(holder) or id(holder) in _skipped) and all(isinstance(it, _STATELESS) for it in _resources(holder))
+
+
+def reaches_connection(holder: object) -> bool:
+    """Whether it or its nearest members hold a resource that is neither a lock nor the role's `ctx`."""
+    return any(not isinstance(it, _STATELESS) and not type(it).__module__.startswith("rekindle.") for it in _resources(holder))
+
+
+def reaches_resource(values: list[Any]) -> bool:
+    """Whether they cannot be encoded because of a connection or a lock, of which each process has its own."""
+    return any(True for _ in _resources(values))
+
+
+def _resources(owner: object) -> Iterator[object]:
+    found, seen = [owner], {id(owner)}
     for value in islice(found, _MAX_EXAMINED):
         if (kind := kinds.of(value)) is not None:
             members = {id(it): it for it in kind.read(value)[:_MAX_EXAMINED] if type(it) not in SCALARS and id(it) not in seen}
             seen.update(members)
             found += members.values()
-        elif not isinstance(value, _STATELESS) and kinds.is_resource(value):
-            return False
-    return True
+        elif kinds.is_resource(value):
+            yield value
 
 
 def note_skipped(holder: object) -> None:
@@ -90,24 +99,4 @@ def restore(holder: object, kind: kinds.Kind, items: list[Any], is_whole: bool) 
     if left or id(holder) in _withheld:
         entry(_withheld, holder, dict).clear()
         entry(_withheld, holder, dict).update(left)
-    note_restored(holder, [name for name in changed if name not in left])
     return not left or is_declared(holder)
-
-
-def note_restored(holder: object, names: list[str]) -> None:
-    """Notes attributes for `take_restored`."""
-    if names and not is_declared(holder):
-        entry(_restored, holder if type(holder).__weakrefoffset__ else type(holder), set).update(names)
-
-
-def has_restored() -> bool:
-    """A faster test than `take_restored`."""
-    return any(_restored.values())
-
-
-def take_restored(objects: Iterable[object]) -> Iterator[tuple[str, list[str]]]:
-    """Yields the class and the restored attributes of each holder among the objects, once."""
-    for value in objects:
-        if names := _restored.get(id(value)) or _restored.get(id(type(value))):
-            yield type(value).__name__, sorted(names)
-            names.clear()

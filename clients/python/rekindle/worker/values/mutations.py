@@ -5,8 +5,10 @@ with a codec and the app's own objects are followed. Connections and other objec
 variables, which belong to the process and not to the role.
 
 A *holder* is an object of the app with a connection or a lock. It may be a client, whose data describes a connection that
-a replay does not restore. So its changes never stop a replay. `holders` has the attributes that a replay leaves alone.
+a replay does not restore. `holders` has the attributes that a replay leaves alone.
 Under the current rules, the watch is *whole*: it sees all that an object stores, and repeats a holder's data without what `clients` has.
+
+A *loss* is a change that no replay can repeat. Its record has only the reason, and pauses the session from the first run on.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ import json
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from functools import reduce
+from functools import cached_property, reduce
 from itertools import chain, islice
 from operator import iadd, is_
 from types import FunctionType, ModuleType
@@ -26,7 +28,7 @@ from zlib import compress, decompress
 
 from ... import codecs
 from ...codecs import Body, Encoded, exact, state
-from ...codecs.state import SCALARS, is_unset
+from ...codecs.state import SCALARS
 from ...errors import PayloadError
 from ...source_files import is_own
 from ..released import attributes as released
@@ -137,23 +139,6 @@ class Watch:
             return []
         return _Comparison(self._roots, self._process_state, self.contents(), self._role).changes(is_shared)
 
-    def objects(self) -> Iterator[Any]:
-        """Those with attributes."""
-        return chain.from_iterable(group.objects for group in self._groups if group.kind.is_object)
-
-    def reassigned(self) -> list[str]:
-        """The variables that have changed, and that the step's functions assign with `nonlocal`."""
-        earlier = dict(chain.from_iterable(group.contents() for group in self._groups if group.kind is kinds.CELL))
-        functions = chain.from_iterable(it.objects for it in self._groups if type(it.objects[0]) is FunctionType)
-        return sorted({
-            name
-            for function in functions
-            for name, cell in zip(function.__code__.co_freevars, function.__closure__ or ())
-            if id(cell) in earlier
-            and not _is_same(earlier[id(cell)], kinds.CELL.read(cell))
-            and name in assignments.nonlocals(function.__code__)
-        })
-
     def contents(self) -> dict[int, list[Any]]:
         """What each object had at the start, by its id."""
         return dict(chain.from_iterable(group.contents() for group in self._groups))
@@ -166,7 +151,7 @@ class _Comparison:
         self, roots: tuple[Any, ...], process_state: dict[int, Any], earlier: dict[int, list[Any]], role: object = None
     ) -> None:
         """`earlier` has, by id, the contents that objects had then."""
-        self._process_state, self._earlier, self._role = process_state, earlier, role
+        self._roots, self._process_state, self._earlier, self._role = roots, process_state, earlier, role
         self._paths: dict[int, Path] = {}
         self._objects: list[tuple[Any, Kind, list[Any]]] = []
         self._holders: set[Path] = set()
@@ -191,15 +176,15 @@ class _Comparison:
                 pending += [(item, (*path, at)) for at, item in enumerate(items) if type(item) not in SCALARS]
 
     def changes(self, is_shared: bool) -> list[_Change]:
-        """With `is_shared`, other tasks of the role ran meanwhile, and it is they who assign to its variables."""
+        """With `is_shared`, other tasks of the role ran meanwhile, and may have made some of the changes."""
         changed = []
         of_process: dict[int, Any] = {}
         for value, kind, before in self._objects:
-            if kind.write is None or (is_shared and kind is kinds.CELL):
+            if kind.write is None:
                 continue
             after = kinds.in_order(value, self._earlier) if kind is kinds.SET else kind.read(value)
             kept = _common_prefix(before, after)
-            if kept == len(before) == len(after):
+            if kept == len(before) == len(after) or (is_shared and kind is kinds.CELL and not self._assigned_variable(value)):
                 continue
             if kind.is_object and holders.has_connection(value, after) and not may_be_holder(type(value)):
                 continue
@@ -212,9 +197,45 @@ class _Comparison:
         for value, kind, before, after in changed:
             # Another task may replace an item once more before the result arrives, which an outline would not show.
             is_exact = is_shared and _replaces_object(before, after) and not self._reaches(before, changed_ids)
-            changes += self._describe(value, kind, before, after, is_exact)
+            described = self._describe(value, kind, before, after, is_exact)
+            target = self._assigned(value, kind, before, after, described) if is_shared else ""
+            changes += [self._loss(f"it has assigned {target} while the role had other tasks")] if target else described
         skipped = {change.holder for change in changes if change.items is None} - {None}
         return [change._replace(items=None) if change.holder in skipped else change for change in changes]
+
+    @cached_property
+    def _operations(self) -> assignments.Operations:
+        return assignments.of_step([*self._roots, *(value for value, _, _ in self._objects)])
+
+    def _assigned_variable(self, cell: Any) -> str:
+        """Its name, if the step's code assigns it with `nonlocal`."""
+        functions = (value for value, _, _ in self._objects if type(value) is FunctionType)
+        names = (name for it in functions for name, its in zip(it.__code__.co_freevars, it.__closure__ or ()) if its is cell)
+        return next((name for name in names if name in self._operations.variables), "")
+
+    def _assigned(self, value: Any, kind: Kind, before: list[Any], after: list[Any], changes: list[_Change]) -> str:
+        """Names what the step's own code has replaced, if a replay would take that for the work of another task."""
+        if kind is kinds.CELL:
+            return f"the `nonlocal` variable `{self._assigned_variable(value)}`"
+        if not any(change.replaces and _is_captured_scalar(change) for change in changes):
+            return ""
+        cls, path = type(value).__name__, self._paths[id(value)]
+        if kind.is_object:
+            names = (name for name in _changed_names(before, after) if name not in clients.filled(value))
+            return next((f"`{cls}.{name}`" for name in names if self._operations.assigns(name)), "")
+        attributes = (self._owners[path[:end]][1][at - 1] for end, at in enumerate(path) if path[:end] in self._owners)
+        return f"an item of a `{cls}`" if self._operations.changes_items and self._operations.names.issuperset(attributes) else ""
+
+    def _loss(self, reason: str) -> _Change:
+        return loss(reason)._replace(is_whole=self._role is not None)
+
+    def _doubt(self, client: object, names: Iterable[str]) -> list[_Change]:
+        """The object would skip a login or a switch that a new connection needs, if a replay restored what it tests."""
+        name = next((name for name in names if name in self._operations.tested), None)
+        if name is None or holders.is_declared(client) or not holders.reaches_connection(client):
+            return []
+        remedy = f'give the class `@rekindle.connection_state("{name}")` if so, and `@rekindle.connection_state()` if it is data'
+        return [self._loss(f"`{type(client).__name__}.{name}` may describe a connection, which a replay does not restore: {remedy}")]
 
     def _describe(self, value: Any, kind: Kind, before: list[Any], after: list[Any], is_exact: bool) -> list[_Change]:
         path = self._paths[id(value)]
@@ -240,30 +261,27 @@ class _Comparison:
             if is_all_or_nothing:
                 return [change]
             name = attributes[path[len(holder)] - 1]
+            if change.items is None and not holders.reaches_resource(after):
+                return [self._loss(f"what it stored in `{type(client).__name__}.{name}` cannot be encoded")]
             clients.note_filled(client, [name] * (change.items is None))
-            return [omission if change.items is None or name in clients.filled(client) else change]
-        old, new = kinds.mapping(before), kinds.mapping(after)
-        names = [name for name in old | new if name not in old or name not in new or not _common_prefix([old[name]], [new[name]])]
+            return [] if change.items is None or name in clients.filled(client) else self._doubt(client, [name]) or [change]
+        old, new, names = kinds.mapping(before), kinds.mapping(after), _changed_names(before, after)
         left = {name for name in names if holders.leaves_alone(client, name, self._role is not None)}
         if is_all_or_nothing:
             return [change._replace(items=None)] if released.may_connect(value, old, new) else [change] + [omission] * bool(left)
-        own = self._own_attributes(client, names, old, new)
-        data = [name for name in names if name not in own]
+        own = {name for name in names if name not in left and id(new.get(name)) not in self._paths and not kinds.encodes(new.get(name))}
+        if lost := [name for name in sorted(own) if not holders.reaches_resource([new[name]])]:
+            return [self._loss(f"what it stored in `{type(client).__name__}.{lost[0]}` cannot be encoded")]
+        clients.note_filled(client, own)
+        data = [name for name in names if name not in own and name not in clients.filled(client)]
+        if doubt := self._doubt(client, data):
+            return doubt
         before, after = ([part for name in data if name in side for part in (name, side[name])] for side in (old, new))
-        return [self._change(value, kind, before, after, holder, is_exact)] * bool(data) + [omission] * bool(own - left)
+        return [self._change(value, kind, before, after, holder, is_exact)] * bool(data)
 
     def _leads_through_connection(self, path: Path) -> bool:
         owners = ((*self._owners[path[:end]], at) for end, at in enumerate(path) if path[:end] in self._holders)
         return any(holders.leaves_alone(holder, items[at - 1], self._role is not None) for holder, items, at in owners)
-
-    def _own_attributes(self, client: object, names: list[str], old: dict[str, Any], new: dict[str, Any]) -> set[str]:
-        """Those of the changed attributes for which each process has its own value."""
-        own = {name for name in names if id(new.get(name)) not in self._paths and not kinds.encodes(new.get(name))}
-        has_connected = any(kinds.is_resource(new[name]) for name in own)
-        filled = (name for name in names if is_unset(old.get(name)) and not is_unset(new.get(name)))
-        own.update(name for name in filled if clients.is_login(client, name, has_connected, self._role))
-        clients.note_filled(client, own)
-        return own.union(clients.filled(client)).intersection(names)
 
     def _change(self, value: Any, kind: Kind, before: list[Any], after: list[Any], holder: Path | None, is_exact: bool) -> _Change:
         path, kept = self._paths[id(value)], _common_prefix(before, after)
@@ -303,14 +321,6 @@ class SmallWatch:
             if not is_same or (type(copy) is dict and not all(map(is_, live.values(), copy.values()))):
                 earlier = {id(it): kinds.flat(copy) if type(copy) is dict else copy for it, copy in self.copies}
                 return _Comparison(self.roots, _by_id(self.outliving), earlier, self.role).changes(is_shared)
-        return []
-
-    def objects(self) -> Iterator[Any]:
-        """See `Watch.objects`."""
-        return (value for value, copy in self.copies if type(value) is not type(copy))
-
-    def reassigned(self) -> list[str]:
-        """Its function captures nothing."""
         return []
 
 
@@ -434,14 +444,27 @@ def unwrap(body: Body) -> tuple[str, bytes, list[_Change], bool]:
     return inner_type, inner, changes, is_shared
 
 
-def check(changes: list[_Change]) -> None:
+def loss(reason: str) -> _Change:
+    """The record of a change that no replay can repeat. No other change has an empty path."""
+    return _Change((), 0, 0, 0, [reason], {})
+
+
+def check(changes: list[_Change], is_shared: bool) -> None:
     """Finds in the first run what would stop a replay.
 
     Raises:
         Unrepeatable: A change was not recorded.
     """
-    if any(change.items is None and change.holder is None for change in changes):
-        raise Unrepeatable("what it stored there is too large or cannot be encoded")
+    for change in changes:
+        if change.items is None and not (is_shared and change.path) and _is_needed(change):
+            raise Unrepeatable("what it stored there is too large or cannot be encoded")
+        if change.items and not change.path:
+            raise Unrepeatable(change.items[0])
+
+
+def _is_needed(change: _Change) -> bool:
+    """Releases up to 0.8 recorded that they had left something out of a holder, and editions 1 and 2 may skip all of it."""
+    return change.holder is None or (change.is_whole and change.holder[-1] != -1)
 
 
 def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repeated: dict[int, int]) -> bool:
@@ -454,6 +477,7 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
     Raises:
         Unrepeatable: An object is neither as the step found it nor as it left it, or a new item was not recorded.
     """
+    changes = [change for change in changes if change.path]
     names = dict(name for change in changes for name in change.names)
     finder, writes = _Finder(roots, names, any(change.is_whole for change in changes)), []
     skipped: set[Path] = set()
@@ -488,18 +512,16 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
         except LookupError:
             if change.holder:
                 skipped.add(change.holder)
-            if is_shared or change.holder:
+            if is_shared or not _is_needed(change):
                 continue
             raise Unrepeatable("that object is not as it was when the step ran") from None
         result = items[: change.kept] + added + new_fields
-        writes.append((change, owners, value, kind, result if items is whole else _in_order_of(whole, result)))
-    for change, owners, value, kind, items in writes:
+        writes.append((change, value, kind, result if items is whole else _in_order_of(whole, result)))
+    for change, value, kind, items in writes:
         try:
             if change.holder not in skipped:
                 is_complete &= _write(change, value, kind, items)
                 repeated[id(value)] = kinds.outline(holders.as_recorded(value, kind.read(value)))
-                for holder, name in owners:
-                    holders.note_restored(holder, [name])
         except Unrepeatable:
             if change.holder is None:
                 raise
@@ -543,11 +565,6 @@ def _may_be_undone(change: _Change, items: list[Any]) -> bool:
 def _is_captured_scalar(change: _Change) -> bool:
     is_scalar = change.items is not None and not change.moved and SCALARS.issuperset(map(type, change.items))
     return is_scalar and change.path[0] < _FIRST_ARGUMENT
-
-
-def replaces_captured_scalar(changes: list[_Change]) -> bool:
-    """Whether a replay skips one of the changes, given that the role had other tasks."""
-    return any(change.replaces and _is_captured_scalar(change) for change in changes)
 
 
 class _Finder:
@@ -596,8 +613,9 @@ def _common_prefix(before: list[Any], after: list[Any]) -> int:
     return min(len(before), len(after))
 
 
-def _is_same(before: list[Any], after: list[Any]) -> bool:
-    return _common_prefix(before, after) == len(before) == len(after)
+def _changed_names(before: list[Any], after: list[Any]) -> list[str]:
+    old, new = kinds.mapping(before), kinds.mapping(after)
+    return [name for name in old | new if name not in old or name not in new or not _common_prefix([old[name]], [new[name]])]
 
 
 def _replaces_object(before: list[Any], after: list[Any]) -> bool:
