@@ -25,7 +25,10 @@ export function errorType(error: Error): string {
 
 /** The type and message as one line. */
 export function summary(error: unknown): string {
-  const text = error instanceof Error ? [errorType(error), error.message].filter(Boolean).join(": ") : inspect(error);
+  const type = error instanceof Error ? errorType(error) : "";
+  // The message of a stand-in already names the class.
+  const isNamed = error instanceof Error && originalClasses.has(error) && `${error.message}: `.startsWith(`${type}: `);
+  const text = error instanceof Error ? [!isNamed && type, error.message].filter(Boolean).join(": ") : inspect(error);
   return text.slice(0, SUMMARY_CHARACTERS).replace(/\s+/g, " ");
 }
 

@@ -85,9 +85,29 @@ test("an error that is huge or contains itself has a bounded record", () => {
   assert.equal(Reflect.get(recorded(error), "code"), "MANY");
 });
 
+test("`instanceof` restores a class that the app does not list", () => {
+  class Refusal extends Error {}
+  class Declined extends Refusal {
+    advice(): string {
+      return `${this.message}: use another card`;
+    }
+  }
+  class Expired extends Refusal {}
+  class TooLong extends RangeError {}
+  const error: unknown = recorded(new Declined("no funds"));
+  assert.equal(summary(error), "Declined: no funds");
+  assert.deepEqual([Expired, TypeError, StepError, Refusal].filter((type) => error instanceof type), [StepError, Refusal]);
+  assert.ok(error instanceof Declined && error instanceof StepError);
+  assert.deepEqual([error.advice(), error.name, Object.keys(error)], ["no funds: use another card", "Error", []]);
+  assert.ok(recorded(new TooLong()) instanceof TooLong);
+  assert.ok(recorded(new Error("failed", { cause: new Expired() })).cause instanceof Expired);
+});
+
 test("the log names a class that `instanceof` would miss", async () => {
-  class Unlisted extends Error {}
-  const agent = new Agent(appOf((ctx) => ctx.step("s", () => Promise.reject(new Unlisted())).catch(() => "caught")));
+  function Unlisted(): void {}
+  Object.setPrototypeOf(Unlisted.prototype, Error.prototype);
+  const error = Object.create(Unlisted.prototype as object) as Error;
+  const agent = new Agent(appOf((ctx) => ctx.step("s", () => Promise.reject(error)).catch(() => "caught")));
   await agent.start();
   assert.match(only(await agent.step(1), "log").text, /instanceof Unlisted.*`errors`/);
 });

@@ -99,7 +99,7 @@ test("a step that blocks beyond its timeout times out", async () => {
   assert.match(only(await agent.send({ type: "run", request: 1 }), "complete").error ?? "", /^StepTimeout/);
 });
 
-test("a step that changes a variable of the role warns, and stops a replay at its line", async () => {
+test("a step that changes a variable of the role stops the first run and each replay at its line", async () => {
   const app = appOf(async (ctx) => {
     const [chat, settings] = [["question"], { model: "m" }];
     await ctx.step("reads", () => void calls.push(settings.model));
@@ -113,8 +113,7 @@ test("a step that changes a variable of the role warns, and stops a replay at it
   await confirm(first, reads);
   const answer = await first.send({ type: "run", request: 2 });
   const complaint = /`answer` at faults\.test\.js:\d+:\d+ changed the role's variable `chat`/;
-  assert.match(only(answer, "log").text, complaint);
-  assert.deepEqual(resultOf(await confirm(first, answer)), ["question", "answer"]);
+  assert.match(only(await confirm(first, answer), "failed").error, complaint);
   await second.start();
   await confirm(second, reads);
   assert.match(only(await confirm(second, answer), "failed").error, complaint);

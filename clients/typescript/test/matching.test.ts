@@ -245,5 +245,5 @@ test("waits and timers have signatures, and an aborted timer leaves a memo", asy
     await ctx.signal("go");
   });
   assert.deepEqual(signatures(frames).map((it) => [it.arguments, it.pauses]), [[[["@duration", 5, true]], true], [[], true]]);
-  assert.deepEqual(Object.keys(memosOf(frames)), ["cancelled/0/sleep/1"]);
+  assert.deepEqual(Object.keys(memosOf(frames)), ["decoded/code", "cancelled/0/sleep/1"]);
 });

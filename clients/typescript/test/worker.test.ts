@@ -128,7 +128,7 @@ test("a rejected input fails the session without a retry", async () => {
   assert.match(only(await agent.start({ payload: encode(2) }), "done").error ?? "", /does not decode.*not one/);
 });
 
-test("an error of an unlisted class arrives as StepError, and the failure says how to list it", async () => {
+test("an error of an unlisted class arrives as StepError, and the failure names the class", async () => {
   class Declined extends Error {}
   const agent = new Agent(
     appOf((ctx) =>
@@ -141,7 +141,7 @@ test("an error of an unlisted class arrives as StepError, and the failure says h
     ),
   );
   await agent.start();
-  assert.match(only(await agent.step(1), "failed").error, /Declined: no funds.*list Declined in the app's `errors`/);
+  assert.match(only(await agent.step(1), "failed").error, /^Declined: no funds$/);
 });
 
 test("a checkpoint carries named compensations, and refuses others", async () => {

@@ -7,7 +7,7 @@ import * as errors from "../errors.js";
 import type { ErrorClasses } from "./classes.js";
 import { type Payload, typeName } from "./envelope.js";
 import * as exact from "./exact.js";
-import { classNames, foreignErrors, prototypeChain } from "./subclasses.js";
+import { classNames, foreignErrors, inheritsCheck, prototypeChain, recogniseAll, standsIn } from "./subclasses.js";
 
 const TEXT_CHARACTERS = 8000;
 const PROPERTY_BYTES = 16 << 10;
@@ -47,6 +47,8 @@ interface Recorded {
   parts?: [key: string, part: Part, enumerable: boolean][];
   /** The error's classes, if `type` stands in for them. */
   classes?: readonly string[];
+  /** If `StepError` stands in for a class without a listed ancestor: its classes, and what the stand-in has replaced. */
+  origin?: { classes: readonly string[]; name: string; message: string; type: Part | undefined; hasCode: boolean };
   /** The code that gave `classes` their names. */
   build?: number;
   /** See `ErrorClasses.scopeOf`. */
@@ -82,11 +84,7 @@ export function decision(payload: Payload): { retry: boolean; delayMs?: number }
 
 /** The name of the class for which `instanceof` fails on this recorded error, if there is one. */
 export function lostClass(error: unknown): string | undefined {
-  if (!(error instanceof errors.StepError)) return undefined;
-  const [original] = originalClasses.get(error) ?? [];
-  if (original === undefined) return error.constructor === errors.StepError ? error.type : undefined;
-  const { name } = error.constructor;
-  return name !== original && Reflect.get(globalThis, name) === error.constructor ? original : undefined;
+  return error instanceof errors.StepError && error.constructor === errors.StepError && !originalClasses.has(error) ? error.type : undefined;
 }
 
 class Recorder {
@@ -123,10 +121,13 @@ class Recorder {
       const classes = originalClasses.get(error) ?? classNames(prototype);
       return { ...recorded, ...this.#reference(ancestor), properties: { type }, classes, build: this.classes.build() };
     }
-    if (!isRoot) return { ...recorded, type: "StepError", properties: { type } };
+    const classes = classNames(prototype);
+    const replaced = { name, message, type: parts.find(([key]) => key === "type")?.[1], hasCode: parts.some(([key]) => key === "code") };
+    const origin = inheritsCheck(error.constructor) ? { origin: { classes, ...replaced }, build: this.classes.build() } : {};
+    if (!isRoot) return { ...recorded, ...origin, type: "StepError", properties: { type } };
     parts.push(["type", { value: type }, true]);
     const substitute = { name: name === "Error" ? "StepError" : name, message: summary(error) };
-    return { ...recorded, ...substitute, type: "StepError", properties: { code: "STEP" } };
+    return { ...recorded, ...origin, ...substitute, type: "StepError", properties: { code: "STEP" } };
   }
 
   #reference(type: string): Pick<Recorded, "type" | "scope"> {
@@ -207,6 +208,18 @@ function revive(recorded: Recorded, lookup: Lookup): Error {
   for (const [key, value] of Object.entries(recorded.properties)) define(key, value, true);
   for (const [key, part, enumerable] of recorded.parts ?? []) define(key, assemble(part, lookup), enumerable);
   if (recorded.classes !== undefined) originalClasses.set(error, recorded.classes);
+  if ((recorded.classes ?? recorded.origin) !== undefined) recogniseAll();
+  const { origin } = recorded;
+  if (origin !== undefined) {
+    originalClasses.set(error, origin.classes);
+    standsIn(error, () => {
+      define("name", origin.name, false);
+      define("message", origin.message, false);
+      if (origin.type === undefined) Reflect.deleteProperty(error, "type");
+      else define("type", assemble(origin.type, lookup), true);
+      if (!origin.hasCode) Reflect.deleteProperty(error, "code");
+    });
+  }
   if (recorded.build !== undefined && recorded.build !== lookup.classes.build()) foreignErrors.set(error, lookup.onUnknown);
   return error;
 }

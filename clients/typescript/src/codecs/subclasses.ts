@@ -1,8 +1,8 @@
 /**
  * Lets `instanceof` recognise a recorded error whose class the app does not list.
  *
- * Another process cannot find a class by its name, but `instanceof` hands it over, and subclasses inherit the check that a
- * listed class defines. The role's own code triggers it, so the first run and a replay behave alike.
+ * Another process cannot find a class by its name, but `instanceof` hands it over, and subclasses inherit the check that
+ * `Error` and each listed class get. The role's own code triggers it, so the first run and a replay behave alike.
  */
 
 import { className, listedNames, originalClasses } from "../describe.js";
@@ -15,9 +15,34 @@ const ordinaryCheck = Function.prototype[Symbol.hasInstance];
 /** For an error that another build has recorded: reports that its class cannot be identified. */
 export const foreignErrors = new WeakMap<object, (name: string) => void>();
 
+/** For a `StepError` whose class has no listed ancestor: gives it back its own name, message, type and code. */
+const standIns = new WeakMap<object, () => void>();
+let isGlobal = false;
+
+export function standsIn(error: Error, restore: () => void): void {
+  standIns.set(error, restore);
+}
+
+/** Is called only once such an error exists, because the check slows down `instanceof` for all errors of the process. */
+export function recogniseAll(): void {
+  if (isGlobal) return;
+  isGlobal = true;
+  // The process may have several copies of this package.
+  const earlier = Error[Symbol.hasInstance];
+  const value = function (this: ErrorClass, candidate: unknown): boolean {
+    return earlier.call(this, candidate) || hasInstance.call(this, candidate);
+  };
+  Reflect.defineProperty(Error, Symbol.hasInstance, { value, configurable: true });
+}
+
+/** False for a class that is written as a plain function, or that belongs to another realm. */
+export function inheritsCheck(type: object): boolean {
+  return Object.prototype.isPrototypeOf.call(Error, type);
+}
+
 /** Leaves alone the classes of the language, and those that have a check of their own. */
 export function recogniseSubclasses(type: ErrorClass): void {
-  if (type[Symbol.hasInstance] !== ordinaryCheck || Reflect.get(globalThis, type.name) === type) return;
+  if (![ordinaryCheck, Error[Symbol.hasInstance]].includes(type[Symbol.hasInstance]) || Reflect.get(globalThis, type.name) === type) return;
   Reflect.defineProperty(type, Symbol.hasInstance, { value: hasInstance, configurable: true });
 }
 
@@ -40,7 +65,8 @@ function hasInstance(this: ErrorClass, value: unknown): boolean {
   if (this === StepError || this === RekindleError) return !ordinaryCheck.call(TerminalError, value);
   const prototype = this.prototype as object;
   const chain = prototypeChain(prototype);
-  const depth = chain.indexOf(Object.getPrototypeOf(value) as object);
+  const restore = standIns.get(value as object);
+  const depth = restore === undefined ? chain.indexOf(Object.getPrototypeOf(value) as object) : chain.length;
   if (depth < 0 || chain.length > original.length) return false;
   const isSame = ({ constructor }: object, at: number): boolean => {
     const recorded = original.at(at - chain.length) ?? "";
@@ -49,5 +75,8 @@ function hasInstance(this: ErrorClass, value: unknown): boolean {
     if (names === undefined && [recorded, constructor.name].some(mayBeMinified)) foreignErrors.get(value as object)?.(recorded);
     return recorded === constructor.name;
   };
-  return chain.slice(0, depth).every(isSame) && Reflect.setPrototypeOf(value as object, prototype);
+  if (!chain.slice(0, depth).every(isSame)) return false;
+  standIns.delete(value as object);
+  restore?.();
+  return Reflect.setPrototypeOf(value as object, prototype);
 }

@@ -7,6 +7,7 @@ const NAME = /^[\p{ID_Start}_$]/u;
 const REMEMBERED_FUNCTIONS = 4096;
 
 const shapes = new Map<string, number>();
+const operands = new Map<string, readonly (number | string)[]>();
 const parameters = new WeakMap<object, readonly string[]>();
 
 /** An integer below 2^48. */
@@ -43,6 +44,23 @@ export function shapeOf(fn: object): number {
   const shape = shapes.get(text) ?? shortDigest(wordsOf(tokensOf(text)).join(" "));
   if (shapes.size < REMEMBERED_FUNCTIONS) shapes.set(text, shape);
   return shape;
+}
+
+/** The numbers and variables in the expression of an arrow function. A minifier writes `!0` and `void 0` for other values. */
+export function operandsOf(fn: object): readonly (number | string)[] {
+  const text = textOf(fn);
+  let found = operands.get(text);
+  if (found === undefined) {
+    const arrow = /^(?:async\s*)?(?:\([^()]*\)|[\w$]+)\s*=>\s*(?![\s{])/.exec(text)?.[0];
+    const code = arrow === undefined ? "" : tokensOf(text.slice(arrow.length)).filter((token) => !/^["'`]/.test(token)).join(" ");
+    const matches = code.replace(/(\d) \. (?=\d)|(?<![\w$)\]] )\. (?=\d)/g, "$1.").replace(/(?:!|void|\( 0 ,|\.) [\w$]+/g, "");
+    found = matches.split(" ").flatMap((token): (number | string)[] => {
+      const number = /^\.?\d/.test(token) ? Number(token.replaceAll("_", "")) : NaN;
+      return Number.isNaN(number) ? (NAME.test(token) ? [token] : []) : [number];
+    });
+    if (operands.size < REMEMBERED_FUNCTIONS) operands.set(text, found);
+  }
+  return found;
 }
 
 /** The name of a destructured or rest parameter is empty. */

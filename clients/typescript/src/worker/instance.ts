@@ -110,7 +110,7 @@ export class Instance implements Caller {
     const code = `${start.ledger?.matching?.build ?? ""}/${this.environment.code ?? ""}`;
     this.patches = new Patches(this.memos, writesCurrentFormat() ? code : undefined);
     this.setup = new Setup(this.memos, this.link, this.memos.isSupported && !role?.mayDiverge && !start.stopping);
-    this.decodings = new Decodings(this.memos, this.backlog, this.link);
+    this.decodings = new Decodings(this.memos, this.backlog, this.link, code, start.incarnation === 1 && start.ledger?.matching?.recorded === undefined);
     this.signatures = new Signatures(start, this.app.pausesOnChange, this.decodings, this.environment.state);
     this.lineage = new Lineage(start);
     this.progress = new Progress(start, this.backlog, new Uuids(start.ledger, this.link, this.lineage));

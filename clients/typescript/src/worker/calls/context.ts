@@ -18,6 +18,7 @@ import type { Delivery } from "../replay/mailbox.js";
 import type { Dispatching } from "../replay/progress.js";
 import { lineOf } from "../../source/sites.js";
 import { recordArguments } from "../steps/arguments.js";
+import { Captures } from "../steps/captures.js";
 import { boundCall } from "../steps/declarations.js";
 import { describeCall } from "../steps/ledger.js";
 import type { StepPlan } from "../steps/plan.js";
@@ -268,13 +269,16 @@ export class RoleContext extends RoleSignals implements Context {
       const records = compensate !== undefined && instance.edition.rules.recordsArguments && values().length > 0;
       const recorded = records ? recordArguments(name, values(), compensate) : undefined;
       instance.setup.noteCall(`step \`${name}\``);
-      const signature = this.#signer.sign(String(key), fn, options);
+      const role = instance.app.roles.get(declaredName(instance.start.role))?.run ?? fn;
+      const captures = post ? undefined : new Captures(name, fn, role, instance.signatures.resources);
+      const signature = this.#signer.sign(String(key), fn, options, captures);
       const shown = args === undefined && (instance.start.exposed || signature) ? boundCall(fn)?.values : args;
       instance.checkpoints.precede(!readonly);
       const result = instance.step({
         key: instance.progress.key(`step/${key}`),
         name,
         run: fn,
+        captures,
         effect: {
           kind: "step",
           step: String(key),
@@ -314,6 +318,7 @@ export class RoleContext extends RoleSignals implements Context {
     return perform(this.#instance, "sleep", (instance) => {
       if (signal?.aborted) throw signal.reason;
       instance.setup.noteCall("`ctx.sleep`", duration instanceof Date ? 0 : milliseconds(duration));
+      instance.decodings.noteCode();
       const date = duration instanceof Date ? duration : undefined;
       const ms = milliseconds(duration instanceof Date ? duration.getTime() - instance.progress.nowMs : duration);
       const signature = instance.edition.rules.signsWaits ? instance.signatures.ofWait(undefined, ms, date) : undefined;

@@ -136,6 +136,7 @@ export class RoleSignals implements Signals {
       const what = call === "callback" ? "the callback" : `the signal \`${name}\``;
       if (state !== undefined) await instance.checkpoints.passUnthrottled(state);
       instance.setup.noteCall(`the wait for ${what}`);
+      instance.decodings.noteCode();
       const deadline = timeout === undefined ? undefined : instance.progress.nowMs + milliseconds(timeout);
       for (;;) {
         if (signal?.aborted) throw signal.reason;
@@ -155,7 +156,7 @@ export class RoleSignals implements Signals {
           continue;
         }
         try {
-          const decoded = instance.decodings.answer(`signal/${name}/${received.number}`, what, value, parse);
+          const decoded = instance.decodings.answer(`signal/${name}/${received.number}`, what, value, parse, call !== "callback");
           const accepted = { number: received.number, value: decoded, request };
           if (web) reply();
           return accepted;

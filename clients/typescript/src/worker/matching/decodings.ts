@@ -17,6 +17,7 @@ const MAX_DEFAULTS = 256;
 const MAX_PROBED_FIELDS = 16;
 const MAX_DEPTH = 8;
 const REJECTED = "rejected";
+const FIRST_CODE = "decoded/code";
 
 /** The digest of each field's values, by its path. */
 type Fields = Map<string, string>;
@@ -27,6 +28,7 @@ interface Datum<T> {
   readonly what: string;
   readonly payload: Payload;
   readonly parser: Parser<T>;
+  readonly isSignal?: boolean;
 }
 
 export class Decodings {
@@ -38,7 +40,20 @@ export class Decodings {
     private readonly memos: Memos,
     private readonly backlog: Backlog,
     private readonly link: Link,
+    /** Identifies the app's code. */
+    private readonly code: string,
+    private readonly isFirstRun: boolean,
   ) {}
+
+  /** Whether the role has begun with other code, as far as `noteCode` has recorded that. */
+  get isEdited(): boolean {
+    return (this.memos.get(FIRST_CODE) ?? this.code) !== this.code;
+  }
+
+  /** Precedes a call whose meaning an edit could change unnoticed, such as a wait while a signal is on its way. */
+  noteCode(): void {
+    if (this.isFirstRun) this.memos.putLasting(FIRST_CODE, this.code);
+  }
 
   isDefault(key: string, value: unknown): boolean {
     return this.#defaults.get(key)?.has(digestOf(value)) === true;
@@ -54,7 +69,7 @@ export class Decodings {
   }
 
   /** Decodes a signal or the result of a child. A replay also repeats a rejection. */
-  answer<T>(id: string, what: string, payload: Payload, parser: Parser<T> | undefined): T {
+  answer<T>(id: string, what: string, payload: Payload, parser: Parser<T> | undefined, isSignal = false): T {
     if (!this.memos.isSupported) return plain.decode(payload, parser);
     const key = `decoded/${shortDigest(`${id} ${shortDigest(payload.body)}`)}`;
     const first = this.backlog.isReplayed ? this.memos.get(key) : undefined;
@@ -63,7 +78,7 @@ export class Decodings {
       throw new PayloadError("an earlier version of the code has rejected it");
     }
     try {
-      const value = parser === undefined ? plain.decode<T>(payload) : this.#decode({ key, what, payload, parser }, first);
+      const value = parser === undefined ? plain.decode<T>(payload) : this.#decode({ key, what, payload, parser, isSignal }, first);
       this.memos.put(key, parser === undefined ? "" : summarise(value));
       return value;
     } catch (error) {
@@ -99,13 +114,13 @@ export class Decodings {
       this.memos.dispute(`${key}/${lost}`, `${problem}; if the field was renamed, let the parser read the old name too`);
     }
     const raw = plain.decode(payload);
-    if (first === undefined) this.#warnOfRename(datum, raw, value);
+    if (first === undefined) this.#checkRename(datum, raw, value);
     this.#noteDefaults(raw, value, 0);
     return value;
   }
 
-  /** The sender may know a field by another name. */
-  #warnOfRename<T>(datum: Datum<T>, raw: unknown, value: T): void {
+  /** The sender may know a field by another name. A parser does not list its fields, so any edit may have renamed one. */
+  #checkRename<T>(datum: Datum<T>, raw: unknown, value: T): void {
     const verdicts = new Map<string, boolean>();
     for (const { dropped, added } of mismatches(raw, value, "", 0)) {
       for (const path of dropped) {
@@ -116,7 +131,11 @@ export class Decodings {
       const defaulted = added[dropped.filter((path) => verdicts.get(path) === false).length];
       if (ignored === undefined || defaulted === undefined) continue;
       const problem = `its parser ignores \`${ignored}\` and gives \`${defaulted}\` its default`;
-      this.link.warnOnce(`${datum.what} has an unknown field: ${problem}, which is wrong if that is a rename`);
+      const text = `${datum.what} has an unknown field: ${problem}, which is wrong if that is a rename`;
+      if (datum.isSignal && !this.isFirstRun && this.memos.get(FIRST_CODE) !== this.code) {
+        this.memos.dispute(`unknown/${datum.what}/${ignored}`, `${text}; let the parser read the old name too`);
+      }
+      this.link.warnOnce(text);
       return;
     }
   }

@@ -19,13 +19,16 @@ export interface Argument {
   readonly value: unknown;
   /** The further names by which `varies` may refer to it. */
   readonly aliases?: readonly string[];
+  /** It counts only if the record has it too. */
+  readonly isOptional?: boolean;
 }
 
 export class Signatures {
   readonly isEnabled: boolean;
   /** The instance has made a request with a signature. */
   isUsed = false;
-  readonly #resources: ReadonlySet<unknown>;
+  /** `ctx.loaded` and its members. */
+  readonly resources: ReadonlySet<unknown>;
 
   /** @param loaded The value of `ctx.loaded`. */
   constructor(
@@ -36,7 +39,7 @@ export class Signatures {
   ) {
     this.isEnabled = ledger?.matching !== undefined && !ledger.nondeterministic;
     const members = isRecord(loaded) ? Object.values(Object.getOwnPropertyDescriptors(loaded)) : [];
-    this.#resources = new Set([loaded, ...members.map(({ value }): unknown => value)]);
+    this.resources = new Set([loaded, ...members.map(({ value }): unknown => value)]);
   }
 
   /** For a child or a question, whose values have been encoded. */
@@ -71,7 +74,7 @@ export class Signatures {
       const digests = new Digests(argument.value, {
         maxFields: MAX_FIELDS,
         isData,
-        resources: isData ? undefined : this.#resources,
+        resources: isData ? undefined : this.resources,
         isSeparate: (path) => exempting(path).length > 0,
         isDefault: (key, value) => this.decodings.isDefault(key, value),
       });
@@ -81,7 +84,7 @@ export class Signatures {
           exempt.add(name + path);
         }
         // The agent pairs unknown names by digest, which suits a renamed parameter, but `{ debit: 5 }` is not `{ credit: 5 }`.
-        entries.push([name + path, path === "" ? digest : shortDigest(`${path} ${digest}`), isOptional || argument.value === undefined]);
+        entries.push([name + path, path === "" ? digest : shortDigest(`${path} ${digest}`), isOptional || argument.isOptional === true || argument.value === undefined]);
       }
       isOpaque ||= digests.isOpaque && !exempt.has(name);
     }

@@ -15,14 +15,12 @@ import { CancelledError, NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLa
 import { StepTimeout, TerminalError } from "../../errors.js";
 import { ON_REQUEST, RetryAfter } from "../../retry.js";
 import type { Recorder } from "../replay/recorder.js";
-import { lineOf } from "../../source/sites.js";
 import type { AttemptSpan, RoleSpans } from "../replay/spans.js";
 import type { Miss, RunFrame } from "../transport/frames.js";
 import type { Grant } from "../transport/grant.js";
 import type { Place } from "../transport/places.js";
 import type { Activity, Running } from "./activity.js";
 import { decodeArguments, withArguments } from "./arguments.js";
-import { watchCaptures } from "./captures.js";
 import { CHANGED, type Compensations } from "./compensations.js";
 import { attempts } from "./declarations.js";
 import type { Effect, Environment } from "./environment.js";
@@ -229,9 +227,8 @@ export class RunningAttempt implements Running {
       this.grant?.noteRepeat();
     }
     const { turns } = instance.gate;
-    const changed = plan.compensates === undefined ? watchCaptures(plan.run) : undefined;
-    // If the role has run meanwhile, the change may be its own.
-    this.#changedVariable = () => (instance.gate.turns === turns ? changed?.() : undefined);
+    const changed = plan.captures?.watch();
+    this.#changedVariable = () => changed?.(instance.gate.turns !== turns);
     return await this.#call(plan.run, plan.effect);
   }
 
@@ -473,7 +470,6 @@ export class RunningAttempt implements Running {
     const outcome = failure ? releasedOutcome(failure, this.plan) : "ok";
     this.#span?.end(outcome, error);
     const variable = outcome === "ok" ? this.#changedVariable?.() : undefined;
-    if (variable !== undefined) this.instance.link.log("warning", describeChange(this.plan, variable));
     const payload = { contentType: contentType + (variable ? CHANGED + variable.slice(0, 48) : ""), body };
     if (outcome === "ok") payload.contentType += this.#describeUndo();
     const shown = value === undefined || payload.contentType === JSON_TYPE ? undefined : preview([value]);
@@ -506,12 +502,5 @@ export function unknownError({ name }: StepPlan): OutcomeUnknown {
   return new OutcomeUnknown(
     `a crash interrupted step \`${name}\`, and its effect may have happened; ` +
       "pass `idempotent: true` to run it again, or `unknown` to look up its result",
-  );
-}
-
-export function describeChange({ name, origin }: StepPlan, variable: string): string {
-  return (
-    `step \`${name}\` at ${lineOf(origin ?? new Error())} changed the role's variable \`${variable}\`. A replay skips ` +
-    "the step and would miss the change, so it stops there; return the new value from the step instead"
   );
 }

@@ -1,61 +1,176 @@
 /**
- * Notices a step whose function changes a variable of the role. A replay skips the function, and with it the change.
+ * The role's data that a step's function can reach. A replay skips the function, so it must pass the same data, and misses a change.
  *
- * Only the inspector can list the variables of a closure. It is slow, so only the first runs of each function are checked.
+ * Only the inspector can list the variables of a closure. It is slow, so it is asked as rarely as possible.
  */
 
 import { createHash } from "node:crypto";
 import { Session } from "node:inspector";
+import { types } from "node:util";
 
-import * as exact from "../../codecs/exact.js";
+import { isRecord } from "../../codecs/digests.js";
+import { operandsOf, parametersOf, textOf } from "../../source/text.js";
+import { boundCall } from "./declarations.js";
 
-const CHECKED_RUNS = 8;
 const REMEMBERED_FUNCTIONS = 4096;
 const BRIDGE = "rekindle.captures";
+/** The watch for changes stops after so many parts of one value. */
+const WATCHED_PARTS = 100_000;
+/** A larger value is not compared in a replay, because a loop over it would digest it for each step. */
+const COMPARED_PARTS = 512;
+const NAMES = /(?<![\w$]|[^.]\.)[A-Za-z_$][\w$]*/g;
+/** Matches the variable at the root of an assignment, or of a call that changes a collection. */
+const TARGETS =
+  /(?:\+\+|--|\bdelete\s)\s*([\w$]+)|(?<![\w$.])([A-Za-z_$][\w$]*)(?:\.[\w$]+|\[[^\]]*\])*(?:\s*(?:\+\+|--|(?:[-+*/%|&^]|\*\*|\|\||&&|\?\?)?=(?![=>]))|\.(?:add|clear|delete|pop|push|set|shift|sort|splice|unshift)\()/g;
+const DESTRUCTURING = /[\]}]\s*=(?![=>])/;
 
-/** By the source of a function. One that has changed a variable is checked in every run. */
-const runs = new Map<string, number>();
+interface Scope {
+  readonly description: string;
+  readonly object: Record<string, unknown>;
+}
+
+/** The scopes around a role's function, and the objects in them. They belong to the process. */
+interface Surroundings {
+  readonly scopes: ReadonlySet<string>;
+  readonly objects: ReadonlySet<unknown>;
+  readonly variables: ReadonlyMap<string, unknown>;
+}
+
+/** The names and texts of the steps that capture nothing of their roles. */
+const independent = new Set<string>();
+const surroundings = new WeakMap<object, Surroundings>();
 /** Passes values to and from the inspector. */
-const bridge: { subject?: unknown; scopes?: { description: string; object: Record<string, unknown> }[] } = {};
+const bridge: { subject?: unknown; scopes?: Scope[] } = {};
 let session: Session | undefined;
 
-/** Returns a function that names a variable that has changed since, or undefined if this run is not checked. */
-export function watchCaptures(fn: object): (() => string | undefined) | undefined {
-  const source = Function.prototype.toString.call(fn);
-  const count = runs.get(source) ?? 0;
-  if (count >= CHECKED_RUNS || (count === 0 && runs.size >= REMEMBERED_FUNCTIONS)) return undefined;
-  runs.set(source, count + 1);
-  const names = new Set(source.match(/(?<![\w$]|[^.]\.)[A-Za-z_$][\w$]*/g));
-  const before = digests(fn, names);
-  if (before.size === 0) return undefined;
-  return () => {
-    const after = digests(fn, names);
-    const changed = [...before].find(([name, digest]) => after.get(name) !== digest)?.[0];
-    if (changed !== undefined) runs.set(source, -Infinity);
-    return changed;
-  };
+/** The arguments of a function of `step`, or the variables of a closure, from its request on. */
+export class Captures {
+  readonly #variables: Map<string, unknown>;
+  /** The function's text, and that of the local functions which it names. */
+  #code = "";
+
+  /** @param resources `ctx.loaded` and its members. */
+  constructor(
+    private readonly step: string,
+    private readonly fn: object,
+    private readonly role: object,
+    private readonly resources: ReadonlySet<unknown>,
+  ) {
+    this.#variables = this.#read();
+  }
+
+  /** The variables of a closure that hold small, plain data. */
+  comparable(): [name: string, value: unknown][] {
+    return [...this.#variables].filter(([, value]) => {
+      const parts = partsOf(value, this.resources, COMPARED_PARTS + 1);
+      return parts.length > 0 && parts.length <= COMPARED_PARTS;
+    });
+  }
+
+  /** The numbers in an arrow function without a block, with those of the module's variables that it names. */
+  constants(): number[] {
+    const { variables } = surroundingsOf(this.role);
+    const values = operandsOf(this.fn).map((it) => (typeof it === "string" && !this.#variables.has(it) ? variables.get(it) : it));
+    return values.filter((it): it is number => typeof it === "number");
+  }
+
+  /** Returns a function that names a variable which has changed since. If the role has run meanwhile, only the step's own targets count. */
+  watch(): ((hasRoleRun: boolean) => string | undefined) | undefined {
+    if (this.#variables.size === 0) return undefined;
+    const targets = new Set(Array.from(this.#code.matchAll(TARGETS), (match) => match[1] ?? match[2]));
+    const mayAssign = boundCall(this.fn) === undefined && (DESTRUCTURING.test(this.#code) || [...this.#variables.keys()].some((it) => targets.has(it)));
+    const read = (): Map<string, unknown> => (mayAssign ? this.#read() : this.#variables);
+    const before = Array.from(read(), ([name, value]) => [name, partsOf(value, this.resources, WATCHED_PARTS)] as const);
+    return (hasRoleRun) => {
+      const after = read();
+      return before.find(([name, parts]) => {
+        if (hasRoleRun && !targets.has(name)) return false;
+        const present = partsOf(after.get(name), this.resources, WATCHED_PARTS);
+        return present.length !== parts.length || present.some((part, at) => !Object.is(part, parts[at]));
+      })?.[0];
+    };
+  }
+
+  #read(): Map<string, unknown> {
+    const bound = boundCall(this.fn);
+    const text = (this.#code = textOf(bound?.declaration.run ?? this.fn));
+    const found = new Map<string, unknown>();
+    if (bound !== undefined) {
+      for (const [at, value] of bound.values.entries()) {
+        if (typeof value !== "object" || value === null || surroundingsOf(this.role).objects.has(value)) continue;
+        found.set(parametersOf(bound.declaration.run)[at] || `args[${at}]`, value);
+      }
+      return found;
+    }
+    const key = `${this.step} ${text}`;
+    if (independent.has(key)) return found;
+    const outer = surroundingsOf(this.role);
+    // The outermost scope is the module, unless no function uses its variables. The innermost declaration of a name counts.
+    const scopes = scopesOf(this.fn).slice(0, outer.scopes.size > 0 ? -1 : undefined).filter((scope) => !outer.scopes.has(identify(scope)));
+    const visible = new Map(scopes.reverse().flatMap(({ object }) => Object.entries(object)));
+    const names = new Set(text.match(NAMES));
+    for (const name of names) {
+      const value = visible.get(name);
+      if (typeof value === "function") {
+        this.#code += `\n${textOf(value)}`;
+        for (const inner of textOf(value).match(NAMES) ?? []) names.add(inner);
+      } else if (visible.has(name) && !(value instanceof Object && outer.objects.has(value))) {
+        found.set(name, value);
+      }
+    }
+    if (![...names].some((name) => visible.has(name)) && independent.size < REMEMBERED_FUNCTIONS) independent.add(key);
+    return found;
+  }
 }
 
-/** Of the variables that hold plain data. A client or a connection may change freely, as may the variables of a module. */
-function digests(fn: object, names: ReadonlySet<string>): Map<string, string> {
-  const scopes = scopesOf(fn).filter(({ description }) => !/^(Global|Script)/.test(description));
-  // The outermost one that is left is the module. The innermost declaration of a name counts.
-  const variables = new Map(scopes.slice(0, -1).reverse().flatMap(({ object }) => Object.entries(object)));
-  const found = new Map<string, string>();
-  for (const [name, value] of variables) {
-    // A variable without a value is usually about to hold a client, or the step's own promise.
-    if (!names.has(name) || value === undefined || value === null) continue;
-    try {
-      found.set(name, createHash("sha1").update(exact.encode(value).body).digest("hex"));
-    } catch {
-      continue;
+/** The keys and the primitive values in plain data. A client or a connection may change freely, so it has none, like `undefined`. */
+function partsOf(root: unknown, resources: ReadonlySet<unknown>, limit: number): unknown[] {
+  const parts: unknown[] = [];
+  const seen = new Set<unknown>([root]);
+  const add = (key: unknown, value: unknown): void => {
+    if (value === undefined || value === null || typeof value === "function" || resources.has(value) || types.isProxy(value)) return;
+    if (typeof value !== "object") return void parts.push(key, value);
+    if (types.isDate(value)) return void parts.push(key, value.getTime());
+    if (ArrayBuffer.isView(value)) {
+      return void parts.push(key, createHash("sha1").update(new Uint8Array(value.buffer, value.byteOffset, value.byteLength)).digest("hex"));
+    }
+    if (!(Array.isArray(value) || types.isMap(value) || types.isSet(value) || isRecord(value))) return;
+    parts.push(key);
+    seen.add(value);
+  };
+  add("", root);
+  // The set grows meanwhile.
+  for (const value of parts.length === 1 ? seen : []) {
+    const isCollection = Array.isArray(value) || types.isMap(value) || types.isSet(value);
+    const entries = isCollection
+      ? (value as unknown[]).entries()
+      : Object.entries(Object.getOwnPropertyDescriptors(value)).map(([key, it]): [unknown, unknown] => [key, it.value]);
+    for (const [key, item] of entries) {
+      if (parts.length >= limit) return parts;
+      add(key, item);
     }
   }
-  return found;
+  return parts;
 }
 
-/** Innermost first. A session with its own thread answers synchronously. */
-function scopesOf(fn: object): NonNullable<typeof bridge.scopes> {
+function surroundingsOf(role: object): Surroundings {
+  let known = surroundings.get(role);
+  if (known === undefined) {
+    const scopes = scopesOf(role);
+    const variables = new Map(scopes.reverse().flatMap(({ object }) => Object.entries(object)));
+    known = { scopes: new Set(scopes.map(identify)), objects: new Set(variables.values()), variables };
+    surroundings.set(role, known);
+  }
+  return known;
+}
+
+/** The inspector returns a copy of a scope each time. */
+function identify({ description, object }: Scope): string {
+  return `${description} ${Object.keys(object).join()}`;
+}
+
+/** Innermost first, without the global ones. A session with its own thread answers synchronously. */
+function scopesOf(fn: object): Scope[] {
   // The process may have several copies of this package.
   Object.defineProperty(globalThis, Symbol.for(BRIDGE), { value: bridge, configurable: true });
   if (session === undefined) {
@@ -76,5 +191,5 @@ function scopesOf(fn: object): NonNullable<typeof bridge.scopes> {
   inspector.post("Runtime.releaseObjectGroup", { objectGroup: BRIDGE });
   const { scopes = [] } = bridge;
   bridge.subject = bridge.scopes = undefined;
-  return scopes;
+  return scopes.filter(({ description }) => !/^(Global|Script)/.test(description));
 }

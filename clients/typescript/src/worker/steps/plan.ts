@@ -3,6 +3,7 @@ import type { Compensate, StepFunction } from "../../context.js";
 import type { StepLimit } from "../../flow.js";
 import type { RetryPolicy } from "../../retry.js";
 import type { LedgerCall, Signature } from "../transport/frames.js";
+import type { Captures } from "./captures.js";
 import type { Effect } from "./environment.js";
 
 export interface StepPlan {
@@ -10,6 +11,7 @@ export interface StepPlan {
   readonly name: string;
   readonly run: StepFunction<unknown>;
   readonly effect: Effect;
+  readonly captures?: Captures;
   readonly retry?: RetryPolicy;
   readonly timeoutMs?: number;
   readonly heartbeatTimeoutMs?: number;

@@ -1,6 +1,6 @@
 /** The signatures of an instance's steps. */
 
-import { isRecord } from "../../codecs/digests.js";
+import { digestOf, isRecord } from "../../codecs/digests.js";
 import type { StepOptions } from "../../context.js";
 import { UsageError } from "../../errors.js";
 import { mayBeMinified, parametersOf, shapeOf } from "../../source/text.js";
@@ -8,9 +8,11 @@ import type { Argument } from "../matching/signatures.js";
 import type { Recorder } from "../replay/recorder.js";
 import { whenBlocked } from "../transport/answer.js";
 import type { Signature } from "../transport/frames.js";
+import type { Captures } from "./captures.js";
 import { boundCall, idOf } from "./declarations.js";
 
 const REMEMBERED_RACES = 256;
+const CONSTANTS = "constants of the function";
 
 export function checkVaries(step: string, varies: unknown): void {
   const isValid = (it: unknown): boolean => (typeof it === "string" && it !== "") || (Number.isInteger(it) && Number(it) >= 0);
@@ -26,13 +28,21 @@ export class StepSigner {
 
   constructor(private readonly recorder: Recorder) {}
 
-  sign<T>(name: string, fn: object, { args, varies = [] }: StepOptions<T>): Signature | undefined {
-    const { signatures, link } = this.recorder;
+  sign<T>(name: string, fn: object, { args, varies = [] }: StepOptions<T>, captures: Captures | undefined): Signature | undefined {
+    const { signatures, link, decodings, backlog } = this.recorder;
     if (!signatures.isEnabled) return undefined;
     const bound = boundCall(fn);
     const list = bound ? positional(bound.values, parametersOf(bound.declaration.run)) : declared(args);
     if (bound && args !== undefined) list.push({ name: "(args)", value: args });
-    const { signature, unused } = signatures.sign(list, varies.map(String));
+    if (!bound && args === undefined) list.push(...(captures?.comparable() ?? []).map(captured));
+    const constants = (!bound && args === undefined && captures?.constants()) || [];
+    if (constants.length > 0) {
+      list.push({ name: CONSTANTS, value: constants, isOptional: true });
+      decodings.noteCode();
+    }
+    // Unless the code has changed, another number in a module's variable is the state of this process.
+    const exempt = constants.length > 0 && !decodings.isEdited && backlog.isOutstanding(0) ? [CONSTANTS] : [];
+    const { signature, unused } = signatures.sign(list, [...varies.map(String), ...exempt]);
     for (const entry of unused) {
       link.warnOnce(`step \`${name}\` has no argument or field \`${entry}\`, which \`varies\` lists; in minified code, list its position`);
     }
@@ -82,6 +92,11 @@ function positional(values: readonly unknown[], parameters: readonly string[]): 
     value: values[at],
     aliases: [String(at), parameters[at] || String(at)],
   }));
+}
+
+/** An edit of the body may capture other variables, and releases up to 0.8 recorded none. A minifier may swap short names. */
+function captured([name, value]: [string, unknown]): Argument {
+  return { name: mayBeMinified(name) ? `captured ${digestOf(value).toString(36)}` : name, value, aliases: [name], isOptional: true };
 }
 
 /** The option `args` of a closure. */

@@ -4,13 +4,13 @@ import { AsyncResource } from "node:async_hooks";
 
 import type { Payload } from "../../codecs/envelope.js";
 import * as failures from "../../codecs/failures.js";
-import { OutcomeUnknown, ReplayDiffers } from "../../errors.js";
+import { OutcomeUnknown } from "../../errors.js";
 import { lineOf } from "../../source/sites.js";
 import { failedSteps } from "../replay/cleanups.js";
 import { Answer } from "../transport/answer.js";
 import type { RunFrame, StepFrame } from "../transport/frames.js";
 import { decodeResult, withArguments } from "./arguments.js";
-import { RunningAttempt, type StepOwner, describeChange, unknownError } from "./attempt.js";
+import { RunningAttempt, type StepOwner, unknownError } from "./attempt.js";
 import { CHANGED, splitUndo } from "./compensations.js";
 import type { Forecast } from "./forecast.js";
 import type { StepPlan } from "./plan.js";
@@ -191,9 +191,14 @@ export class Step {
     // The copy releases the buffer that the frame was read into.
     if (undo) instance.compensations.add({ key, name, order, result: withArguments({ contentType, body: Buffer.from(body) }, plan.recorded), undo });
     // A session that is stopping must get through its replay, to register the later compensations.
-    if (changed !== undefined && this.#running === undefined && !instance.start.stopping) {
-      instance.interrupt(new ReplayDiffers(describeChange(plan, changed)));
-    } else if (this.#running?.knowsStop ?? instance.memos.get(`partial/${key}`) !== undefined) {
+    if (changed !== undefined && !instance.start.stopping && instance.gate.cancellation === undefined) {
+      instance.memos.dispute(
+        `change/${name}`,
+        `step \`${name}\` at ${lineOf(plan.origin ?? new Error())} changed the role's variable \`${changed}\`, and a replay ` +
+          "would miss that change; return the new value from the step instead",
+      );
+    }
+    if (this.#running?.knowsStop ?? instance.memos.get(`partial/${key}`) !== undefined) {
       this.#isSpent = true;
       if (this.#hasCaller) this.#throw(new OutcomeUnknown(`step \`${name}\` was interrupted because the session is stopping`));
     } else {

@@ -1,0 +1,129 @@
+/** What a step's function captures: a change to it stops the role, and a replay compares it. */
+
+import assert from "node:assert/strict";
+
+import { encode } from "../src/codecs/plain.js";
+import { operandsOf } from "../src/source/text.js";
+import { type RoleFunction, step } from "../src/index.js";
+import type { Start } from "../src/worker/transport/frames.js";
+import { Agent, type Frame, appOf, memosOf, only, resultOf } from "./agent.js";
+import { test } from "./limit.js";
+
+const MATCHING = { ledger: { matching: {} } };
+
+class Client {
+  calls = 0;
+
+  call(): number {
+    return (this.calls += 1);
+  }
+}
+
+const redeem = step("redeem", (cart: { total: number }) => void (cart.total -= 300));
+
+async function afterStep(role: RoleFunction, start: Partial<Start> = MATCHING): Promise<Frame[]> {
+  const agent = new Agent(appOf(role));
+  await agent.start(start);
+  return agent.step(1);
+}
+
+test("a change stops the role, however often the function has run without one", async () => {
+  const role = (voucher: number): RoleFunction => async (ctx) => {
+    const cart = { total: 1000 };
+    await ctx.step("redeem", () => void (cart.total -= voucher));
+    return cart.total;
+  };
+  for (let run = 0; run < 10; run += 1) assert.equal(resultOf(await afterStep(role(0))), 1000);
+  const frames = await afterStep(role(300));
+  assert.match(only(frames, "failed").error, /changed the role's variable `cart`.*--accept-changes/);
+  assert.equal(resultOf(await afterStep(role(300), { ledger: { matching: { memos: memosOf(frames) } } })), 700);
+});
+
+test("an assignment, a helper's change and a changed argument stop it too", async () => {
+  const roles: Record<string, RoleFunction> = {
+    receipt: async (ctx) => {
+      let receipt: string | undefined;
+      await ctx.step("pay", () => void (receipt = "paid"));
+      return receipt;
+    },
+    total: async (ctx) => {
+      let total = 0;
+      const add = (): number => (total += 1);
+      await ctx.step("add", () => add());
+    },
+    cart: () => redeem({ total: 1000 }),
+  };
+  for (const [name, role] of Object.entries(roles)) assert.ok(only(await afterStep(role), "failed").error.includes(`variable \`${name}\``));
+});
+
+test("a step that assigns while the role runs stops it, and one that only reads does not", async () => {
+  for (const assigns of [true, false]) {
+    let finish = (): void => undefined;
+    const finished = new Promise<void>((resolve) => (finish = resolve));
+    const agent = new Agent(
+      appOf(async (ctx) => {
+        let total = 0;
+        const slow = ctx.step("slow", assigns ? () => finished.then(() => (total += 1)) : () => finished.then(() => total));
+        total += await ctx.step("quick", () => 5);
+        finish();
+        await slow;
+      }),
+    );
+    await agent.start(MATCHING);
+    await agent.send({ type: "run", request: 1 });
+    assert.equal(only(await agent.step(2), "complete").payload.contentType.includes(";changed=total"), assigns);
+  }
+});
+
+test("clients and the variables of the process may change", async () => {
+  const effects: string[] = [];
+  const frames = await afterStep(async (ctx) => {
+    const [client, log] = [new Client(), effects];
+    let lazy: Client | undefined;
+    return ctx.step("call", () => client.call() + (lazy ??= new Client()).call() + effects.push("a") + log.push("b"));
+  });
+  assert.equal(resultOf(frames), 5);
+});
+
+test("a closure signs the data that it captures", async () => {
+  const signed = async (price: number, varies: string[] = []): Promise<unknown> => {
+    const agent = new Agent(
+      appOf((ctx) => {
+        const [cents, client] = [price, new Client()];
+        return ctx.step("charge", () => client.call() + cents, { varies });
+      }),
+    );
+    const signature = only(await agent.start(MATCHING), "step").call?.signature;
+    assert.deepEqual(signature?.arguments.map(([name, , isOptional]) => [name, isOptional]), [["cents", true]]);
+    assert.deepEqual(signature?.varies ?? [], varies);
+    return signature?.arguments[0]?.[1];
+  };
+  assert.equal(await signed(1000), await signed(1000, ["cents"]));
+  assert.notEqual(await signed(1000), await signed(1500));
+});
+
+test("an arrow function signs its numbers, however a minifier writes them", async () => {
+  const numbers = (text: string): unknown[] => operandsOf(eval(text) as object).filter((it) => typeof it === "number");
+  assert.deepEqual(numbers("() => charge(1_000, 0.5, true, undefined, '7')"), [1000, 0.5]);
+  assert.deepEqual(numbers("()=>(0,a.b)(1e3,.5,!0,void 0,'7')"), [1000, 0.5]);
+  assert.deepEqual(numbers("() => { return charge(1000); }"), []);
+  const signed = async (price: number): Promise<unknown> => {
+    const agent = new Agent(appOf((ctx) => ctx.step("charge", () => Math.max(price, 1))));
+    return only(await agent.start(MATCHING), "step").call?.signature?.arguments.find(([name]) => name.startsWith("constants"))?.[1];
+  };
+  assert.equal(await signed(1000), await signed(1000));
+  assert.notEqual(await signed(1000), await signed(1500));
+});
+
+test("a signal with an unknown field beside a default stops only a role whose code has changed", async () => {
+  const parse = (offer: unknown): number => (offer as { rebate?: number }).rebate ?? 0;
+  const app = appOf((ctx) => ctx.signal("offer", { parse: (offer) => ({ rebate: parse(offer) }) }));
+  const memos = memosOf(await new Agent(app).start({ signals: true, ledger: { matching: { build: 1 } } }));
+  const woken = async (build: number): Promise<Frame[]> => {
+    const agent = new Agent(app);
+    await agent.start({ signals: true, ledger: { matching: { build, memos, recorded: {} } } });
+    return agent.send({ type: "signal", request: 1, number: 1, now: 0, payload: encode({ discount: 300 }) });
+  };
+  assert.deepEqual(resultOf(await woken(1)), { rebate: 0 });
+  assert.match(only(await woken(2), "failed").error, /ignores `discount` and gives `rebate` its default/);
+});
