@@ -12,7 +12,7 @@ from types import FunctionType, ModuleType
 from typing import Any, get_args, get_type_hints
 
 from ..source_files import is_own
-from . import state
+from . import shapes, state
 from .fields import ClassChanged
 from .references import names_in
 
@@ -84,10 +84,10 @@ def members(value: object, annotation: Any) -> Iterator[Enum]:
 
 
 @lru_cache(maxsize=1024)
-def named_beside(root: Callable[..., Any], calls: frozenset[str]) -> list[type[Enum]]:
-    """The app's numbered enums in the types that a function with one of the calls names, if `root` leads to that function."""
+def named_beside(root: Callable[..., Any], calls: frozenset[str]) -> list[type]:
+    """The app's classes in the types that a function with one of the calls names, if `root` leads to that function."""
     functions = [inspect.unwrap(root)]
-    found: list[type[Enum]] = []
+    found: list[type] = []
     for function in (it for it in functions if type(it) is FunctionType):
         used = dict.fromkeys(names_in(function.__code__))
         values: list[Any] = list(map(function.__globals__.get, used))
@@ -95,7 +95,7 @@ def named_beside(root: Callable[..., Any], calls: frozenset[str]) -> list[type[E
         functions += {inspect.unwrap(it) for it in values if type(it) is FunctionType and _is_own(it)}.difference(functions)
         if not calls.isdisjoint(used):
             types = (it for it in values if type(it).__module__ in ("types", "typing") or (issubclass(type(it), type) and _is_own(it)))
-            found += (cls for it in types for cls in classes(it) or () if numbers(cls) and _is_own(cls))
+            found += (cls for it in types for cls in mentioned(it) or () if _is_own(cls))
     return list(dict.fromkeys(found))
 
 
@@ -114,6 +114,12 @@ def _names(cls: type[Enum]) -> dict[str | None, list[str]]:
 
 def classes(annotation: Any) -> tuple[type[Enum], ...] | None:
     """The enums that an annotation mentions. None if it cannot be hashed or resolved."""
+    found = mentioned(annotation)
+    return None if found is None else tuple(cls for cls in found if issubclass(cls, Enum))
+
+
+def mentioned(annotation: Any) -> tuple[type, ...] | None:
+    """Like `classes`, with the classes that have fields."""
     try:
         return _classes(annotation)
     except Exception:
@@ -121,12 +127,14 @@ def classes(annotation: Any) -> tuple[type[Enum], ...] | None:
 
 
 @lru_cache(maxsize=1024)
-def _classes(annotation: Any) -> tuple[type[Enum], ...]:
+def _classes(annotation: Any) -> tuple[type, ...]:
     pending, found = [annotation], []
     for it in pending:
         if isinstance(it, Enum) or (isinstance(it, type) and not get_args(it) and issubclass(it, Enum)):
             found.append(type(it) if isinstance(it, Enum) else it)
             continue
+        if isinstance(it, type) and not get_args(it) and shapes.keys(it):
+            found.append(it)
         parts = [*get_args(it), *(getattr(it, name, None) for name in ("__origin__", "__value__", "__supertype__"))]
         if fields := getattr(it, "__pydantic_fields__", None):
             parts += (field.annotation for field in fields.values())

@@ -47,6 +47,11 @@ def declarations(cls: Any) -> dict[str, Any]:
     return dict(model_fields(cls)) or {field.name: field for field in declared}
 
 
+def keys(cls: type) -> list[str]:
+    """Those from which a class reads its fields."""
+    return sorted(key for field in _fields(cls) or () for key in field.keys)
+
+
 def generates(declaration: Any) -> bool:
     """Whether the default of a field may differ from one object to the next."""
     return getattr(declaration, "default_factory", None) not in (None, dataclasses.MISSING, dict, *COLLECTIONS)

@@ -413,7 +413,7 @@ class Instance:
         restored = self._restore(checkpoint) if checkpoint is not None or self._adopted else None
         upgrade.follow(self.run)
         self._watch_hash_order(role)
-        decoding.note_enums(self.run)
+        decoding.note_types(self.run)
         if self.run.start.get("undo") == "only" or self._never_starts():
             self._start_span()
             return _NO_VALUE

@@ -31,6 +31,7 @@ features = Features()
 THREAD = {"configurable": {"thread_id": "1"}}
 EMPTY = {"log": []}
 QUICK = RetryPolicy(initial_interval=0.001, jitter=False)
+RESUMING = {"nodes": {"n0": {"idempotent": True}}, "tools": {"pay": {"idempotent": False}}}
 IN_REPLAY = "in a replay, after a warning in the first run"
 
 
@@ -169,7 +170,7 @@ async def stream_error(world):
 async def invoked_graph(world):
     """A graph that a node invokes, with interrupts."""
     review = chain(noting(world, "draft"), ask, ask).compile()
-    return await invoke(world, build(world, chain(calling(review))))
+    return await invoke(world, build(world, chain(calling(review)), RESUMING))
 
 
 @features.add("before", "inside", "after")
@@ -181,7 +182,7 @@ async def invoked_graphs(world):
     def node(state):
         return {"log": [interrupt("?"), first.invoke(EMPTY), second.invoke(EMPTY), interrupt("?")]}
 
-    return await invoke(world, build(world, chain(node)))
+    return await invoke(world, build(world, chain(node), RESUMING))
 
 
 @features.add("yes")
@@ -197,7 +198,6 @@ async def blocking_graphs(world):
 
 
 UNRECORDED = {"stop": "its effect may have happened", "when": "after a crash"}
-RESUMING = {"nodes": {"n0": {"idempotent": True}}, "tools": {"pay": {"idempotent": False}}}
 
 
 @features.add()

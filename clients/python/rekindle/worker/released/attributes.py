@@ -6,6 +6,7 @@ public attributes of an object with a connection all or not at all, and leaves t
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Mapping
 from typing import Any
 
@@ -22,6 +23,15 @@ def assign(value: Any, attributes: Mapping[str, Any]) -> None:
 def is_private(name: str) -> bool:
     """Without a declaration, such an attribute of an object with a connection is not restored."""
     return name.startswith("_")
+
+
+def configuration(cls: type, attributes: dict[str, Any]) -> dict[str, Any] | None:
+    """The attributes that the stored digests of a claim cover, if the class has the name of a client."""
+    if not cls.__name__.endswith(("Client", "Connection", "Pool")):
+        return None
+    kept = {name.lstrip("_"): value for name, value in attributes.items()}
+    parameters = inspect.signature(cls).parameters
+    return {name: kept[name] for name in parameters} if set(parameters) <= set(kept) else attributes
 
 
 def may_connect(holder: object, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:

@@ -33,6 +33,8 @@ _PREFIX = "read/"
 _COMPLETE = "read"
 _DECLARED = "input/fields"
 """In the trial of a session that has not run: the fields of the type for which its input was sent."""
+_UNKNOWN = "?"
+"""Stands for the fields that a class had before the role noted them."""
 _ENTRY_BYTES = 32
 _MAX_BYTES = 48 << 10
 """Beyond this share of a role's memos, payloads of a kind that needs more are no longer checked."""
@@ -74,7 +76,7 @@ def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: A
         is_older = not is_complete and _was_decoded(run, what)
         for shape in sorted(found):
             if shape.ignored or shape.defaulted or is_older:
-                _compare(run, what, shape)
+                _compare(run, what, shape, signal)
         for member in enums.members(value, annotation):
             _compare_member(run, what, member)
         if not (is_complete or is_older) and (found or what != INPUT):
@@ -84,19 +86,36 @@ def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: A
     return value
 
 
-def note_enums(run: RoleRun) -> None:
-    """Records the numbers of the enums that a signal may have, because it can arrive before the role waits for it."""
+def note_types(run: RoleRun) -> None:
+    """Records the numbers and fields that a signal may have, because it can arrive before the role waits for it."""
     for cls in enums.named_beside(run.role.function, _WAITS) if run.rules.guards_edits else ():
-        if run.memos.get(key := _numbers_key(cls)) is None and len(text := json.dumps(enums.numbers(cls))) <= _MAX_VALUE_BYTES:
-            _remember(run, f"the enum `{cls.__name__}`", key, text)
+        if not issubclass(cls, Enum):
+            _note_fields(run, cls, is_late=run.cursor.has_past or run.progress.is_restored)
+        elif (numbers := enums.numbers(cls)) and run.memos.get(key := _numbers_key(cls)) is None:
+            if len(text := json.dumps(numbers)) <= _MAX_VALUE_BYTES:
+                _remember(run, f"the enum `{cls.__name__}`", key, text)
+
+
+def _note_fields(run: RoleRun, cls: type, is_late: bool = False) -> None:
+    """Each version of the class leaves a memo."""
+    prefix, keys = _fields_prefix(cls.__name__), _digests(shapes.keys(cls))
+    if run.memos.get(key := prefix + _digest(keys)) is None:
+        _remember(run, f"the class `{cls.__name__}`", key, _UNKNOWN if is_late and not run.memos.with_prefix(prefix) else keys)
+
+
+def _fields_prefix(name: str) -> str:
+    return f"{_PREFIX}fields/{_digest(name)}/"
 
 
 def expect(run: RoleRun, what: str, annotation: Any) -> None:
-    """Stops the role if an enum in the type of a signal has been renumbered since `note_enums` or an earlier wait.
+    """Stops the role if an enum in the type of a signal has been renumbered since `note_types` or an earlier wait.
 
     A payload has only the number, so one that was sent meanwhile would silently become another member.
     """
-    for cls in enums.classes(annotation) or ():
+    for cls in enums.mentioned(annotation) or ():
+        if not issubclass(cls, Enum):
+            _note_fields(run, cls)
+            continue
         numbers, prefix = enums.numbers(cls), f"{_PREFIX}{_digest(what)}/{_digest(cls.__name__)}/numbers/"
         key = prefix + _digest(numbers)
         if not numbers or run.memos.get(key) is not None or _is_unchecked(run, what):
@@ -179,7 +198,7 @@ def _must_decode(run: RoleRun, what: str, signal: Signal | None) -> bool:
     return signal is not None and not run.start.get("stopping") and not run.recorded.may_await(f"signal/{signal.name}")
 
 
-def _compare(run: RoleRun, what: str, shape: Shape) -> None:
+def _compare(run: RoleRun, what: str, shape: Shape, signal: Signal | None) -> None:
     """Each version of the code that has been the first to read an object with these keys has left its own memo."""
     key = f"{_PREFIX}{_digest(what)}/{_digest(shape.keys)}"
     readings = [str(it) for it in takewhile(bool, (run.memos.get(f"{key}/{number}") for number in count()))]
@@ -199,7 +218,7 @@ def _compare(run: RoleRun, what: str, shape: Shape) -> None:
                 f"`{shape.ignored[0]}` and gives `{shape.defaulted[0]}` its default, which is wrong if that is a rename"
             )
     elif shape.ignored and shape.defaulted:
-        _check_first_reading(run, what, shape)
+        _check_first_reading(run, what, shape, signal)
     is_small = len(shape.ignored) + len(shape.defaulted) <= _MAX_NAMES
     _remember(run, what, f"{key}/{len(readings)}", own if is_small else None)
 
@@ -225,13 +244,20 @@ def _compare_member(run: RoleRun, what: str, member: Enum) -> None:
     _remember(run, what, f"{key}/{len(readings)}", json.dumps(enums.names(member)))
 
 
-def _check_first_reading(run: RoleRun, what: str, shape: Shape) -> None:
+def _check_first_reading(run: RoleRun, what: str, shape: Shape, signal: Signal | None) -> None:
     """The payload may have been sent before a rename, and have waited since."""
     declared = json.loads(run.memos.get(_DECLARED) or "[]") if what == INPUT else []
     lost = [key for key in shape.ignored if key in declared]
     added = [name for name in shape.defaulted if name not in declared]
     if lost and added:
         stop(run, what, FieldLost(shape.name, lost, added))
+    earlier = set(" ".join(run.memos.with_prefix(_fields_prefix(shape.name)).values()).split()) if signal else set()
+    may_be_any = _UNKNOWN in earlier and signal is not None and signal.name != "callback"
+    if may_be_any or not earlier.isdisjoint(_digests(shape.ignored).split()):
+        loss = FieldLost(shape.name, shape.ignored, shape.defaulted)
+        if run.memos.get(loss.key) is None:
+            run.memos.put(_COMPLETE, "", lasting=True)
+            stop(run, what, loss)
     run.link.warn_once(
         printable(
             f"{what} has an unknown field: `{shape.name}` ignores `{shape.ignored[0]}` and gives "

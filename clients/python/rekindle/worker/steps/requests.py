@@ -26,6 +26,7 @@ from ...codecs import custom, exact, functions
 from ...codecs.plain import lineage
 from ...errors import PayloadError
 from ...source_files import is_own
+from ..released import attributes as released
 from ..values.digests import is_own_class
 from ..values.residents import Residents, closure
 from .call import Call
@@ -132,7 +133,11 @@ class Request:
         if not is_own_class(cls, self._residents.packages):
             self.is_opaque = True
             return None
-        return self._fields(attributes)
+        configuration = None if self._run.rules.reads_whole_objects else released.configuration(cls, attributes)
+        if configuration is None:
+            return self._fields(attributes)
+        self._omitted.append({name: it for name, it in attributes.items() if configuration.keys().isdisjoint((name, name.lstrip("_")))})
+        return self._fields(configuration)
 
     def _fields(self, fields: Mapping[str, Any]) -> object:
         return [(name, self._value(fields[name])) for name in sorted(fields)]

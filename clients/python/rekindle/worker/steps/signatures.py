@@ -8,7 +8,6 @@ from collections.abc import Callable, MutableMapping
 from functools import lru_cache, partial
 from hashlib import blake2b
 from itertools import islice
-from operator import itemgetter
 from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
@@ -18,6 +17,7 @@ from ...errors import UsageError
 from ..released import digests as released
 from ..replay import places
 from ..replay.run import RoleRun
+from ..values import usage
 from ..values.digests import Digests, digest, digest_literal, encoder, held, is_constant
 from ..values.fingerprint import captured, fingerprint
 from .call import Call
@@ -30,6 +30,8 @@ _MAX_NAME_BYTES = 128
 _MAX_EXAMINED_TASKS = 32
 _ABSENT = object()
 _DATE, _DURATION = "@date", "@duration"
+_CONSTANTS = "constants of the lambda"
+"""An optional entry, because the records of releases up to 0.8 lack it."""
 dump = encoder(sort_keys=False)
 
 unknown_varies: MutableMapping[Callable[..., Any], tuple[list[str], list[str]]] = WeakKeyDictionary()
@@ -128,6 +130,9 @@ def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, Any]:
             digests.add(name, value)
     if not call.is_declared:
         digests.add_code(function)
+        is_lambda = type(function) is FunctionType and function.__code__.co_name == "<lambda>"
+        if is_lambda and (constants := usage.constants(function)) is not None:
+            digests.columns[_CONSTANTS] = [constants]
     signature = _signature(run, digests)
     if call.varies or digests.skipped:
         signature["varies"] = [*call.varies, *map(_short, digests.skipped)][:_MAX_ENTRIES]
@@ -143,7 +148,7 @@ def identity(call: Call, signature: dict[str, Any] | None) -> str:
     """The digest by which the agent recognises a call after a rollback, if it has no `requests.Request`."""
     run = call.run
     if signature and run.rules.reads_whole_objects and ("exposed" in run.start or not ("varies" in signature or "opaque" in signature)):
-        return f"{digest(list(map(itemgetter(1), signature['arguments']))):x}"
+        return f"{digest([entry[1] for entry in signature['arguments'] if entry[0] != _CONSTANTS]):x}"
     text = fingerprint(call.function, (*call.arguments, *captured(call.function)), call.keywords)
     return blake2b(text, digest_size=12).hexdigest()
 

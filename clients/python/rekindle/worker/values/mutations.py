@@ -217,12 +217,15 @@ class _Comparison:
         """Names what the step's own code has replaced, if a replay would take that for the work of another task."""
         if kind is kinds.CELL:
             return f"the `nonlocal` variable `{self._assigned_variable(value)}`"
-        if not any(change.replaces and _is_captured_scalar(change) for change in changes):
-            return ""
         cls, path = type(value).__name__, self._paths[id(value)]
         if kind.is_object:
-            names = (name for name in _changed_names(before, after) if name not in clients.filled(value))
-            return next((f"`{cls}.{name}`" for name in names if self._operations.assigns(name)), "")
+            new, names = kinds.mapping(after), [name for name in _changed_names(before, after) if name not in clients.filled(value)]
+            own = [name for name in names if self._operations.assigns(name)]
+            # A replay repeats the change to an argument, unless another task has changed that object too.
+            is_captured = path[0] < _FIRST_ARGUMENT and any(type(new.get(name)) in SCALARS for name in own)
+            return f"`{cls}.{own[0]}`" if is_captured or 0 < len(own) < len(names) else ""
+        if not any(change.replaces and _is_captured_scalar(change) for change in changes):
+            return ""
         attributes = (self._owners[path[:end]][1][at - 1] for end, at in enumerate(path) if path[:end] in self._owners)
         return f"an item of a `{cls}`" if self._operations.changes_items and self._operations.names.issuperset(attributes) else ""
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterable, Iterator
+from decimal import Decimal
 from functools import lru_cache
 from types import FunctionType
 from typing import Any, NamedTuple
 
-from ...codecs.functions import Definition, definition_of
+from ...codecs.functions import Definition, definition_of, syntax
 
 _STEP_PARAMETERS = 2
 """The name and the function precede the arguments of `ctx.step`."""
@@ -42,6 +43,33 @@ def fields_read(function: object, variable: str) -> list[tuple[Any, ...]]:
         return [()]
     uses = (node for node in parents if isinstance(node, ast.Name) and node.id == variable)
     return [tuple(_path(node, parents)) for node in uses] or [()]
+
+
+def constants(function: FunctionType) -> str | None:
+    """The literals in a lambda, and those that its module assigns to the global variables which it reads."""
+    if (definition := definition_of(function)) is None:
+        return None
+    amounts = frozenset(name for name in function.__code__.co_names if type(function.__globals__.get(name)) is Decimal)
+    return _constants(definition, amounts)
+
+
+@lru_cache(maxsize=4096)
+def _constants(definition: Definition, amounts: frozenset[str]) -> str:
+    """A value that a call returns may come from the environment, so only a `Decimal` among those counts."""
+    names = set(definition.code.co_names if definition.code else ())
+    assignments = (it for it in ast.iter_child_nodes(definition.ancestors[-1]) if isinstance(it, ast.Assign | ast.AnnAssign))
+    values = {name: it.value for it in assignments if it.value is not None for name in _names([it], ast.Store) & names}
+    values = {name: it for name, it in values.items() if name in amounts or not _names([it])}
+
+    def literals(node: ast.AST) -> Iterator[object]:
+        if isinstance(node, ast.Constant) and node.value != "":
+            yield syntax(node)
+        elif isinstance(node, ast.Name) and node.id in values:
+            yield from literals(values[node.id])
+        for child in ast.iter_child_nodes(node):
+            yield from literals(child)
+
+    return ascii(list(literals(definition.node)))
 
 
 def _path(node: ast.AST, parents: dict[ast.AST, ast.AST]) -> Iterator[Any]:

@@ -87,6 +87,7 @@ async def job(ctx):
     return paid
 """
 CLIENT = """
+@rekindle.connection_state("token")
 class Bill:
     def __init__(self):
         self.lock, self.total, self.receipt, self.token, self.connection = threading.Lock(), 0, None, None, None
@@ -136,6 +137,25 @@ async def job(ctx):
         await ctx.step("book", int, compensate=lambda: DONE.append(seat.name + moving.name))
     await ctx.signal("go")
     raise rekindle.TerminalError("sold out")
+"""
+OFFER = """
+@dataclass
+class Offer:
+    discount: int = 0
+@app.workflow
+async def job(ctx):
+    await ctx.signal("go")
+    return (await ctx.signal("offer", Offer)).discount
+"""
+CHARGE = """
+import os
+FEE = 50
+WORKER = os.getpid()
+@app.workflow
+async def job(ctx):
+    paid = await ctx.step("charge", lambda: WORKER and int(1000 + FEE))
+    await ctx.signal("go")
+    return paid
 """
 UNREPEATABLE = """
 class Item: ...
@@ -188,6 +208,21 @@ def test_an_enum_cannot_be_renumbered_while_a_signal_may_be_buffered(outcome: Ou
     reason = outcome(code, {"    APPROVE": "    ASK = enum.auto()\n    APPROVE"}, *early)
     assert "edited.py:26: the signal `review`" in reason and "`Decision.APPROVE` would become `ASK`" in reason
     assert outcome(code, {"@dataclass": "    ASK = enum.auto()\n@dataclass"}, *early) == "REJECT"
+
+
+def test_a_renamed_field_of_a_buffered_signal_stops_the_role(outcome: Outcome) -> None:
+    rename = {"discount": "rebate"}
+    assert "would lose its field `discount`" in outcome(OFFER, rename, None, [("offer", {"discount": 300})])
+    assert outcome(OFFER, rename, None, [("offer", {"note": "never a field"})]) == 0
+
+
+@pytest.mark.parametrize("changes", [{"1000": "1500"}, {"FEE = 50": "FEE = 70"}], ids=["a literal", "a global"])
+def test_an_edited_constant_in_a_lambda_stops_the_replay(outcome: Outcome, changes: dict[str, str]) -> None:
+    assert "constants of the lambda" in outcome(CHARGE, changes)
+
+
+def test_a_lambda_may_be_edited_around_its_constants(outcome: Outcome) -> None:
+    assert outcome(CHARGE, {"FEE = 50": "FEE = 50\nPRICE = 1000", "int(1000": "round(PRICE", "os.getpid()": "-os.getpid()"}) == 1050
 
 
 def test_a_signal_may_have_an_enum_that_is_too_large_to_record(outcome: Outcome) -> None:

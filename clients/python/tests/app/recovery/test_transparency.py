@@ -114,9 +114,14 @@ async def addressed(ctx, later):
     crash_once()
 
 
-@pytest.mark.parametrize(("later", "reports"), [("ada", 0), ("bob", 1)])
-def test_a_claim_is_reported_if_its_client_has_other_attributes(later, reports):
-    assert len(testing.simulate(addressed, later).orphaned_steps) == reports
+def test_a_call_on_an_equal_client_is_claimed():
+    assert not testing.simulate(addressed, "ada").orphaned_steps
+    assert provider.standing() == ["ada"]
+
+
+def test_all_attributes_of_a_client_count_whatever_its_name():
+    with pytest.raises(rekindle.SessionPaused, match="step `mail"):
+        testing.run(addressed, "bob")
     assert provider.standing() == ["ada"]
 
 

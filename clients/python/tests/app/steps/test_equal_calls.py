@@ -27,6 +27,7 @@ class Account:
     def charge(self): ...
 
 
+@rekindle.connection_state("connection_id")
 class MailClient:
     def __init__(self, host):
         self._host, self.connection_id = host, id(self)

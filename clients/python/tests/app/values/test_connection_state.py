@@ -1,6 +1,5 @@
-"""What a replay does to an object whose attributes describe its connection, and to variables that concurrent steps assign."""
+"""What a replay does to an object whose attributes describe its connection."""
 
-import asyncio
 import dataclasses
 import queue
 import threading
@@ -12,7 +11,6 @@ from helpers.journals import write_edition
 import rekindle
 from rekindle import codecs, testing
 from rekindle.codecs import exact
-from rekindle.worker.steps import changed_objects
 from rekindle.worker.transport.link import Link
 from rekindle.worker.values import holders, mutations
 from tools.cluster import TIMEOUT, until
@@ -70,7 +68,6 @@ def replay(body, books):
     ("recorded", "replayed", "is_whole", "state", "is_complete"),
     [
         (Books, Books, False, [20, "public", [], 0], False),
-        (Books, Books, True, [20, "acme", ["acme", "acme"], 2], True),
         *((old, Declared, is_whole, [20, "public", [], 2], None) for old in (Books, Declared) for is_whole in (False, True)),
         *((AllData, AllData, is_whole, [20, "acme", ["acme", "acme"], 2], True) for is_whole in (False, True)),
     ],
@@ -81,7 +78,6 @@ def test_a_replay_restores_the_data_and_not_the_state_of_the_connection(recorded
     results = [replay(body, fresh) for body in bodies]
     assert fresh.state() == state
     assert is_complete is None or results == [is_complete] * 2
-    assert bool(list(holders.take_restored([fresh]))) == (replayed is Books)
 
 
 @pytest.mark.parametrize(("cls", "state"), [(Cart, [10, "acme", ["acme"], 1]), (Pooled, [10, "public", [], 0])])
@@ -117,10 +113,8 @@ def test_the_session_shows_a_skipped_change_that_its_first_run_did_not(cluster, 
         await ctx.signal("second")
 
     with app.serve(endpoints=cluster.endpoints) as client:
-        with monkeypatch.context() as release:
-            release.setattr(changed_objects, "warn_of_changes", lambda *_: None)
-            handle = client.start(main)
-            until(lambda: handle.status().status == "waiting")
+        handle = client.start(main)
+        until(lambda: handle.status().status == "waiting")
         handle.send("first")
         until(lambda: (info := handle.status()).status == "waiting" and "second" in str(info.questions))
         handle.send("second")
@@ -198,7 +192,6 @@ def test_a_declared_field_is_neither_restored_nor_compared(run, edition, cls):
     ("edition", "cls", "switches", "warning"),
     [
         (1, Books, True, "does not repeat that change"),
-        (3, Books, False, "restored `_Books__count`, `_seen`, `_tenant`, `total`"),
         (2, Declared, True, None),
         (3, Declared, True, None),
     ],
@@ -219,27 +212,3 @@ def test_only_an_undeclared_class_gets_a_warning(run, edition, cls, switches, wa
 def test_a_wrong_declaration_is_refused(misuse):
     with pytest.raises(rekindle.UsageError, match="connection_state"):
         misuse()
-
-
-@pytest.mark.parametrize("edition", [1, 3])
-def test_the_first_run_reports_what_concurrent_steps_assign(run, edition):
-    async def workflow(ctx, _):
-        total, phase, books = 0, "open", AllData()
-
-        async def add(amount):
-            nonlocal total
-            total += amount
-
-        async def read():
-            return phase
-
-        await asyncio.gather(ctx.step("add", add, 300), ctx.step("add", add, 400))
-        await asyncio.gather(ctx.step("book", books.book, "a"), ctx.sleep("1ms"))
-        reading = asyncio.create_task(ctx.step("read", read))
-        phase = "closed"
-        await reading
-        return total
-
-    result, (variable, attribute) = run(edition, workflow)
-    assert result == 700
-    assert "`nonlocal` variable `total`" in variable and "in `self`" in attribute

@@ -1,0 +1,158 @@
+"""A change that a replay could not repeat pauses the first run. Any other is repeated."""
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import httpx
+import pytest
+
+import rekindle
+from rekindle import Context, testing
+
+Body = Callable[[Context], Awaitable[Any]]
+
+
+class Cart:
+    def __init__(self, lock: object = None) -> None:
+        self.lock, self.total, self.counts = lock, 0, {"items": 0}
+        self.receipt: object = None
+
+    def add(self, cents: int) -> None:
+        self._book(cents)
+
+    def _book(self, cents: int) -> None:
+        self.total += cents
+
+    def count(self, items: int) -> None:
+        self.counts["items"] += items
+
+    def print(self) -> None:
+        self.receipt = Cart()
+
+    async def quote(self, cents: int) -> int:
+        await asyncio.sleep(cents / 100_000)
+        return cents
+
+
+class Api:
+    def __init__(self) -> None:
+        self.http: httpx.Client | None = None
+        self.token: str | None = None
+        self.receipt: str | None = None
+        self.calls = 0
+
+    def pay(self) -> str:
+        if self.http is None:
+            self.http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200, text="paid")))
+        self.calls += 1
+        self.receipt = self.http.get("http://provider.test").text
+        return self.receipt
+
+    def log_in_and_pay(self) -> None:
+        if self.token is None:
+            self.token = "secret"
+        self.pay()
+
+
+@rekindle.connection_state("token")
+class DeclaredApi(Api):
+    pass
+
+
+def run(body: Body) -> Any:
+    async def main(ctx: Context) -> Any:
+        return await body(ctx)
+
+    return testing.run(rekindle.App("changes").workflow(main))
+
+
+def concurrently(function: Callable[[], Callable[[int], Any]]) -> Body:
+    async def body(ctx: Context) -> None:
+        add = function()
+        await asyncio.gather(*(ctx.step("add", add, cents) for cents in (300, 700)))
+
+    return body
+
+
+def adding_to_a_variable() -> Callable[[int], None]:
+    total = 0
+
+    def add(cents: int) -> None:
+        nonlocal total
+        total += cents
+
+    return add
+
+
+@pytest.mark.parametrize(
+    ("body", "reason"),
+    [
+        (concurrently(adding_to_a_variable), "the `nonlocal` variable `total`"),
+        (concurrently(lambda: Cart().add), "assigned `Cart.total`"),
+        (concurrently(lambda: Cart(threading.Lock()).add), "assigned `Cart.total`"),
+        (concurrently(lambda: Cart().count), "an item of a `dict`"),
+        (lambda ctx: ctx.step("print", Cart(threading.Lock()).print), "`Cart.receipt` cannot be encoded"),
+        (lambda ctx: ctx.step("pay", Api().log_in_and_pay), r'`Api.token` may describe a connection.*connection_state\("token"\)'),
+    ],
+    ids=["a variable", "an attribute", "beside a lock", "an item", "not encodable", "a login"],
+)
+def test_the_first_run_pauses(body: Body, reason: str) -> None:
+    with pytest.raises(testing.Nondeterminism, match=f"{reason}.*return the new value"):
+        run(body)
+
+
+def test_a_step_and_the_role_may_not_change_one_argument_at_once() -> None:
+    async def body(ctx: Context) -> None:
+        cart = Cart()
+
+        async def add(it: Cart) -> None:
+            it.total += 300
+            await asyncio.to_thread(lambda: changed.wait(60))
+
+        async def label() -> None:
+            cart.receipt = await ctx.step("label", str, "gift")
+            changed.set()
+
+        await asyncio.gather(ctx.step("add", add, cart), label())
+
+    changed = threading.Event()
+    with pytest.raises(testing.Nondeterminism, match=r"assigned `Cart\.total`"):
+        run(body)
+
+
+def test_the_role_may_change_what_its_running_steps_have_captured() -> None:
+    async def body(ctx: Context) -> Any:
+        cart = Cart()
+
+        async def branch(cents: int) -> None:
+            cart.add(await ctx.step("quote", cart.quote, cents))
+            cart.count(1)
+
+        await asyncio.gather(branch(300), branch(7000))
+        await ctx.sleep("1h")
+        return [cart.total, cart.counts]
+
+    assert run(body) == [7300, {"items": 2}]
+
+
+@pytest.mark.parametrize(("cls", "method"), [(Api, "pay"), (DeclaredApi, "log_in_and_pay")])
+def test_a_client_connects_again_and_keeps_its_data(cls: type[Api], method: str) -> None:
+    async def body(ctx: Context) -> Any:
+        api = cls()
+        await ctx.step("pay", getattr(api, method))
+        await ctx.sleep("1h")
+        receipt = api.receipt
+        await ctx.step("pay", getattr(api, method))
+        return [receipt, api.calls]
+
+    assert run(body) == ["paid", 2]
+
+
+def test_concurrent_steps_may_share_the_client_of_a_library() -> None:
+    async def body(ctx: Context) -> Any:
+        http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200, headers={"set-cookie": "a=1"})))
+        return await asyncio.gather(*(ctx.step("get", lambda: http.get("http://provider.test").status_code) for _ in range(2)))
+
+    assert run(body) == [200, 200]
