@@ -2,6 +2,7 @@ import asyncio
 from dataclasses import dataclass
 
 import agents
+import pytest
 from agents import Agent, GuardrailFunctionOutput, RunContextWrapper, function_tool, handoff
 from agents.mcp import MCPServer
 from mcp import types

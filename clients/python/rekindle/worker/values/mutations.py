@@ -232,13 +232,12 @@ class _Comparison:
     def _loss(self, reason: str) -> _Change:
         return loss(reason)._replace(is_whole=self._role is not None)
 
-    def _doubt(self, client: object, names: Iterable[str]) -> list[_Change]:
+    def _doubt(self, client: object, name: str) -> _Change | None:
         """The object would skip a login or a switch that a new connection needs, if a replay restored what it tests."""
-        name = next((name for name in names if name in self._operations.tested), None)
-        if name is None or holders.is_declared(client) or not holders.reaches_connection(client):
-            return []
+        if holders.is_declared(client) or name not in self._operations.tested or not holders.reaches_connection(client):
+            return None
         remedy = f'give the class `@rekindle.connection_state("{name}")` if so, and `@rekindle.connection_state()` if it is data'
-        return [self._loss(f"`{type(client).__name__}.{name}` may describe a connection, which a replay does not restore: {remedy}")]
+        return self._loss(f"`{type(client).__name__}.{name}` may describe a connection, which a replay does not restore: {remedy}")
 
     def _describe(self, value: Any, kind: Kind, before: list[Any], after: list[Any], is_exact: bool) -> list[_Change]:
         path = self._paths[id(value)]
@@ -267,20 +266,20 @@ class _Comparison:
             if change.items is None and not holders.reaches_resource(after):
                 return [self._loss(f"what it stored in `{type(client).__name__}.{name}` cannot be encoded")]
             clients.note_filled(client, [name] * (change.items is None))
-            return [] if change.items is None or name in clients.filled(client) else self._doubt(client, [name]) or [change]
+            return [] if change.items is None or name in clients.filled(client) else [self._doubt(client, name) or change]
         old, new, names = kinds.mapping(before), kinds.mapping(after), _changed_names(before, after)
         left = {name for name in names if holders.leaves_alone(client, name, self._role is not None)}
         if is_all_or_nothing:
             return [change._replace(items=None)] if released.may_connect(value, old, new) else [change] + [omission] * bool(left)
         own = {name for name in names if name not in left and id(new.get(name)) not in self._paths and not kinds.encodes(new.get(name))}
-        if lost := [name for name in sorted(own) if not holders.reaches_resource([new[name]])]:
-            return [self._loss(f"what it stored in `{type(client).__name__}.{lost[0]}` cannot be encoded")]
+        lost = [name for name in sorted(own) if not holders.reaches_resource([new[name]])]
+        losses = [self._loss(f"what it stored in `{type(client).__name__}.{name}` cannot be encoded") for name in lost]
         clients.note_filled(client, own)
         data = [name for name in names if name not in own and name not in clients.filled(client)]
-        if doubt := self._doubt(client, data):
-            return doubt
+        if doubts := {name: doubt for name in data if (doubt := self._doubt(client, name))}:
+            losses, data = losses + [*doubts.values()], [name for name in data if name not in doubts]
         before, after = ([part for name in data if name in side for part in (name, side[name])] for side in (old, new))
-        return [self._change(value, kind, before, after, holder, is_exact)] * bool(data)
+        return [self._change(value, kind, before, after, holder, is_exact)] * bool(data) + losses
 
     def _leads_through_connection(self, path: Path) -> bool:
         owners = ((*self._owners[path[:end]], at) for end, at in enumerate(path) if path[:end] in self._holders)
@@ -452,7 +451,7 @@ def loss(reason: str) -> _Change:
     return _Change((), 0, 0, 0, [reason], {})
 
 
-def check(changes: list[_Change], is_shared: bool) -> None:
+def check(changes: list[_Change], is_shared: bool = False) -> None:
     """Finds in the first run what would stop a replay.
 
     Raises:

@@ -134,7 +134,7 @@ async def job(ctx):
     order.receipt = await ctx.step("pay", str, "receipt", compensate=lambda: DONE.append(order.receipt))
     for seat in Seat("a"), Seat("b"):
         moving.name = seat.name.upper()
-        await ctx.step("book", int, compensate=lambda: DONE.append(seat.name + moving.name))
+        await ctx.step("book", int, compensate=lambda: DONE.append(seat.name + moving.name), compensate_with="recorded")
     await ctx.signal("go")
     raise rekindle.TerminalError("sold out")
 """

@@ -14,7 +14,7 @@ import httpx
 import pydantic
 import pytest
 
-from rekindle import Message
+from rekindle import Message, connection_state, editions
 from rekindle.worker.steps.requests import Request
 
 TOKEN = "ab" * 16
@@ -27,7 +27,7 @@ class Account:
     def charge(self): ...
 
 
-@rekindle.connection_state("connection_id")
+@connection_state("connection_id")
 class MailClient:
     def __init__(self, host):
         self._host, self.connection_id = host, id(self)
@@ -67,7 +67,7 @@ def cyclic(item):
 
 
 def request(call, **process):
-    run = {"context": object(), "loaded": None, "tokens": (), "role": SimpleNamespace(function=pay)} | process
+    run = {"context": object(), "loaded": None, "tokens": (), "role": SimpleNamespace(function=pay), "rules": editions.CURRENT} | process
     return Request(SimpleNamespace(run=SimpleNamespace(**run), function=call, arguments=(), keywords={}))
 
 

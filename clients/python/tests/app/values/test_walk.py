@@ -252,7 +252,9 @@ def test_a_client_with_slots_counts_without_its_connection() -> None:
 @pytest.mark.parametrize("cls", [Record, Lazy])
 def test_clients_at_one_place_count_alike_if_only_some_have_connected(cls: Any, count: int) -> None:
     used, fresh = ([cls(number) for number in range(count)] for _ in range(2))
-    repeated(used, fresh, lambda it: setattr(it[0], "second", threading.Lock()))
+    watch = mutations.watch((pay, None, used), [], sign)
+    used[0].second = threading.Lock()
+    assert watch.changes(False) == []
     assert sign(used).items() < sign(fresh).items() and "order.first" in sign(used)
 
 
