@@ -130,8 +130,7 @@ def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, Any]:
             digests.add(name, value)
     if not call.is_declared:
         digests.add_code(function)
-        is_lambda = type(function) is FunctionType and function.__code__.co_name == "<lambda>"
-        if is_lambda and (constants := usage.constants(function)) is not None:
+        if isinstance(function, FunctionType) and function.__name__ == "<lambda>" and (constants := usage.constants(function)):
             digests.columns[_CONSTANTS] = [constants]
     signature = _signature(run, digests)
     if call.varies or digests.skipped:

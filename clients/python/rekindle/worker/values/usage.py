@@ -93,7 +93,7 @@ def _captures(definition: Definition) -> Captures:
     used = free if calls else frozenset[str]()
     for call, own in calls:
         parts = [it for it in (call.func, *call.args, *call.keywords) if it is not own]
-        names = _names([*parts, *(it for it in local.values() if call in it.decorator_list for it in it.body)])
+        names = _names([*parts, *(line for it in local.values() if call in it.decorator_list for line in it.body)])
         used &= names | _names(local[name] for name in names & local.keys())
     passed: list[tuple[str, int | str]] = []
     result = None
