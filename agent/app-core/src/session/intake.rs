@@ -124,7 +124,7 @@ fn accept_stop(
     header: FromWorker,
 ) -> Result<(), Violation> {
     if !env.rules.stops {
-        return Err(Violation::Frame("it uses the frames of edition 3, which need feature level 9".to_owned()));
+        return Err(Violation::Frame("it uses the frames of stops, which need feature level 9".to_owned()));
     }
     match header {
         FromWorker::Abandon { key, attempt, grace_ms, interrupted, repeated } if key.len() <= limits::KEY_BYTES => {

@@ -71,8 +71,8 @@ class Sessions:
         self._context = contextvars.copy_context()
         self._context.run(local_objects.set, {})
 
-    def run(self, app: Any, input: Any = None, signals: runner.Signals = ()) -> Outcome:
-        return self._execute(runner.prepare(app, input, signals=signals, strict=True), None, {})
+    def run(self, app: Any, input: Any = None, signals: runner.Signals = (), replay: bool | None = None) -> Outcome:
+        return self._execute(runner.prepare(app, input, signals=signals, strict=True, replay=replay), None, {})
 
     def again(self, first: Outcome, crash: Crash) -> Outcome:
         """Steps have their outcomes from `first`, if it has them and the crash does not interrupt them."""

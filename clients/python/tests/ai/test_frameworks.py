@@ -150,7 +150,7 @@ def model_calls(sessions):
 
 
 def test_the_timeline_gets_prompts_replies_tool_calls_and_tokens(assist, sessions):
-    sessions.run(assist, "plan a trip", signals={"approve": True})
+    sessions.run(assist, "plan a trip", signals={"approve": True}, replay=False)
     prompts, replies = ([it for it in model_calls(sessions) if key in it] for key in ("messages", "text"))
     assert prompts[0]["messages"] == [{"role": "user", "text": "plan a trip"}]
     assert prompts[2]["messages"][-1] == {"role": "tool", "text": "booked Lisbon"}
@@ -161,7 +161,7 @@ def test_the_timeline_gets_prompts_replies_tool_calls_and_tokens(assist, session
 
 def test_long_prompts_and_replies_are_cut_and_masked(assist, model, sessions):
     model.script = lambda request: Reply('é"' * 9000)
-    sessions.run(assist, f"use {API_KEY} " + "\x01😀" * 9000)
+    sessions.run(assist, f"use {API_KEY} " + "\x01😀" * 9000, replay=False)
     calls = model_calls(sessions)
     assert calls[0]["messages"][0]["text"].startswith("use ****") and calls[-1]["text"].endswith("…")
     assert API_KEY not in repr([frame.header for frame in sessions.frames])
@@ -175,6 +175,6 @@ def test_an_app_can_keep_texts_out_of_the_timeline(assist, model, sessions, opti
     async def main(ctx):
         await assist(ctx, "private prompt")
 
-    sessions.run(main)
+    sessions.run(main, replay=False)
     assert model_calls(sessions)[-1]["input_tokens"] == 1
     assert "private" not in repr([frame.header for frame in sessions.frames])

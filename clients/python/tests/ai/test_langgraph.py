@@ -80,7 +80,7 @@ def test_a_journal_without_cache_lookups_replays(sessions, monkeypatch, entries)
         return answers
 
     asyncio.run(ask())
-    first = sessions.run(workflow(body))
+    first = sessions.run(workflow(body), replay=False)
     calls.clear()
     assert sessions.result(sessions.again(first, Crash("main", len(first.events["main"])))) == ["A", "A", "B"]
     assert (calls, wrappers) == ([], [])
@@ -151,7 +151,8 @@ def test_a_thread_continues_and_a_replay_adds_nothing_to_it(saver, sessions):
 
     @workflow
     async def twice(ctx):
-        await graph.ainvoke({"log": ["in"]}, {"configurable": {"thread_id": "1"}})
+        if ctx.restored is None:
+            await graph.ainvoke({"log": ["in"]}, {"configurable": {"thread_id": "1"}})
         await ctx.checkpoint("between")
         return (await graph.ainvoke({"log": ["in"]}, {"configurable": {"thread_id": "1"}}))["log"]
 

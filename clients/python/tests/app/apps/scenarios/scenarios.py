@@ -229,7 +229,8 @@ async def racing(ctx, job):
         finished = []
 
         async def branch(name, finished=finished):
-            await ctx.step(name, asyncio.sleep, 0.005 * (ctx.incarnation + len(name) * 7 % 3))
+            pause = rekindle.step(name=name, varies=["delay"])(asyncio.sleep)
+            await pause(0.005 * (ctx.incarnation + len(name) * 7 % 3))
             finished.append(name)
 
         deadline = asyncio.create_task(ctx.sleep("1h"))
