@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub const CODE_MEMO: &str = "code";
 /// Precedes the name of a patch in the key of its memo.
 pub const PATCH_MEMO: &str = "patch/";
+/// Begins the key of a memo with a reading of a clock. It is durable before any effect that follows it.
+pub const CLOCK_MEMO: &str = "clock/";
 /// Precedes the key of a timer that the role has cancelled, so that edited code need not return to it.
 pub const CANCELLED_MEMO: &str = "cancelled/";
 /// The key of the memo with the Unix time in milliseconds at which a timeout of the role's language ends its latest wait, and after a space

@@ -20,7 +20,7 @@ def test_a_skipped_signal_pauses_before_the_next_effect_until_it_is_accepted(scr
     handle = wake(scripts.play("pay:a wait", "pay:a pay:b", "strict"))
     reason = reaches(handle, "paused").reason
     assert "skips its open wait for the signal `go`, and runs step `pay`" in reason
-    assert "a clock or a random value" in reason
+    assert "read outside a step" in reason
     assert scripts.names() == ["a"]
     handle.resume(accept_changes=True)
     reaches(handle, "completed")

@@ -12,7 +12,7 @@ use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::shared::{Listed, Listing};
 use rekindle_wire::draws::Drawn;
-use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, LinkRequest, Restart, ToWorker};
+use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, FromWorker, LinkRequest, Restart, ToWorker};
 
 use super::claims::rules::Contests;
 use super::matching::Matcher;
@@ -145,6 +145,8 @@ pub(crate) enum Action {
     Output(Payload),
     Stream(Payload),
     Draw(Drawn),
+    /// The memo with a reading of a clock. It waits for its turn, because its position decides which checkpoint deletes it.
+    Reading(Box<FromWorker>),
     /// `abandoned` are the timers that the role had stopped waiting for.
     Checkpoint {
         state: Payload,
@@ -188,6 +190,7 @@ impl Action {
                 | Action::LocalCheckpoint(_)
                 | Action::Log { .. }
                 | Action::Draw(_)
+                | Action::Reading(_)
                 | Action::Note(_)
                 | Action::Callback { .. }
         )

@@ -7,6 +7,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::{FromWorker, credit_cost};
+use rekindle_wire::matching::CLOCK_MEMO;
 
 use super::stopping;
 use crate::interactions::matching::forecasts;
@@ -55,6 +56,11 @@ pub(super) fn accept(
     let instance = &mut role.instance;
     // The copies of a replicated role send their memos at any time, so one must not end its idleness.
     if matches!(header, FromWorker::Memo { .. }) && env.rules.matching && role.lifecycle == Lifecycle::Running {
+        if matches!(&header, FromWorker::Memo { key, .. } if key.starts_with(CLOCK_MEMO)) {
+            check_backlog(instance, &header, &data)?;
+            instance.actions.push_back(Action::Reading(Box::new(header)));
+            return Ok(());
+        }
         return memos::accept((track, &mut instance.matcher), env, reporter, calls, header);
     }
     instance.has_shown_edition = true;

@@ -55,7 +55,9 @@ pub(super) fn admits(
         )?;
     }
     let next = instance.actions.front();
-    if is_complete(track, instance, env) || matches!(next, Some(Action::Log { .. } | Action::Draw(_))) {
+    if is_complete(track, instance, env)
+        || matches!(next, Some(Action::Log { .. } | Action::Draw(_) | Action::Reading(_)))
+    {
         return Ok(true);
     }
     if instance.matcher.held() > 0 {

@@ -11,6 +11,7 @@ use rekindle_wire::frames::{CREDIT_BYTES, ToWorker};
 
 use super::{monitor, review, stopping};
 use crate::channels::{Receiver, receives, request_for};
+use crate::interactions::matching::memos;
 use crate::interactions::stopping::abandonment;
 use crate::interactions::waits::{cancellations, native_timers, prompts, signals, timers};
 use crate::interactions::{Action, Arrival, Cancel, Expected, Instance, StepLog};
@@ -366,6 +367,10 @@ impl Runner<'_> {
             }
             Some(Action::Draw(drawn)) => {
                 self.stores.calls.note_draw(self.track, drawn, self.env, &mut self.stores.reporter);
+            }
+            Some(Action::Reading(memo)) => {
+                let Stores { reporter, calls, .. } = &mut *self.stores;
+                memos::accept((self.track, &mut self.instance.matcher), self.env, reporter, calls, *memo)?;
             }
             Some(Action::Note(mut note)) => {
                 signals::note_rejection(self.track, &note, self.env, &mut self.stores.reporter, &mut self.stores.calls);

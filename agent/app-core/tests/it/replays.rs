@@ -163,6 +163,24 @@ fn go() -> Value {
 }
 
 #[test]
+fn a_step_runs_only_once_the_reading_of_a_clock_before_it_is_durable() {
+    let runs_before_commit = |key: &str| {
+        let mut session = Session::start();
+        let (process, instance) = session.agent.workers.by_role["b"];
+        for header in [json!({"type": "memo", "key": key, "value": "1"}), step(&json!({"idempotent": true}))] {
+            let header = serde_json::from_value(header).expect("a frame");
+            session.agent.engine.accept(process, Frame { instance, header, body: "".into() }, session.cluster.now);
+        }
+        session.agent.poll(&session.cluster);
+        let runs = session.agent.workers.runs;
+        session.settle();
+        assert_eq!(session.agent.workers.runs, 1);
+        runs
+    };
+    assert_eq!(["other", "clock/1/w1"].map(runs_before_commit), [1, 0]);
+}
+
+#[test]
 fn a_marker_precedes_a_message_that_arrives_right_after_it() {
     let mut session = Session::start();
     session.send(&[("b", json!({"type": "receive", "request": 2}))]);

@@ -11,7 +11,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Memo, ReplayNote, split_id};
 use rekindle_statemachine::shared::SmallMap;
 use rekindle_wire::frames::FromWorker;
-use rekindle_wire::matching::{CODE_MEMO, EXPIRY_MEMO, MatchingInfo, PATCH_MEMO, Recorded, UNCHECKED_MEMO};
+use rekindle_wire::matching::{CLOCK_MEMO, CODE_MEMO, EXPIRY_MEMO, MatchingInfo, PATCH_MEMO, Recorded, UNCHECKED_MEMO};
 
 use super::matcher::Matcher;
 use super::request::split_key;
@@ -62,10 +62,10 @@ pub(crate) fn accept(
             let text = format!("its patches and other lasting memos exceed {MAX_TOTAL_BYTES} bytes");
             return if lasting { Err(Violation::Frame(text)) } else { Ok(()) };
         }
-        let is_patch = key.starts_with(PATCH_MEMO);
+        let is_choice = key.starts_with(PATCH_MEMO) || key.starts_with(CLOCK_MEMO);
         let note = ReplayNote::Memo { key, memo: Memo { value, position: (!lasting).then(|| track.end()) } };
         calls.decide(Decision::Replay { role: track.role, note }, env, reporter);
-        if is_patch {
+        if is_choice {
             reporter.mark_choice();
         }
     }

@@ -23,8 +23,8 @@ const SKIPPED_MEMO: &str = "skipped/";
 const CLOCK_TOLERANCE_MS: u64 = 1_000;
 /// A worker may call itself idle while its role waits for something in its own process, so a blocked role gets this long to return.
 const GRACE_MS: u64 = 2_000;
-const CAUSE: &str = "the usual cause is a clock or a random value that is read outside a step, also by a library, as for the time limit of \
-                     a retry; take it from `ctx.now()`, `ctx.random` or a step";
+const CAUSE: &str = "the usual cause is a file, a global variable or another changing value that is read outside a step, also by a \
+                     library; read it in a step";
 
 impl Skips {
     fn note_action(&mut self, action: Option<&Action>) {

@@ -397,7 +397,10 @@ impl StepLog {
         let is_next = track.recorded().is_none()
             && !track.was_ended()
             && !instance.held
-            && instance.actions.iter().all(|it| matches!(it, Action::Log { .. } | Action::Draw(_)));
+            && instance
+                .actions
+                .iter()
+                .all(|it| matches!(it, Action::Log { .. } | Action::Draw(_) | Action::Reading(_)));
         let last = instance.steps.last_place().filter(|at| is_next && !self.is_open(&instance.steps[*at].attempt.key));
         let Some(step) = last.map(|at| instance.steps.remove(at)) else { return };
         let mut call = describe::step(track, &step, calls.execution(track.role));
