@@ -7,6 +7,7 @@ decides which of them an external system would have taken for a duplicate.
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import contextlib
 import functools
 import json
@@ -57,8 +58,8 @@ class World:
     role: str
 
     def note(self, event: str, id: int, value: Any = None) -> None:
-        """Appends an event."""
-        _append(self.path, [event, id, self.session, self.role, value, _lives[-1].name, time.time()])
+        """Appends an event, with the real time even in a replay."""
+        _append(self.path, [event, id, self.session, self.role, value, _lives[-1].name, contextvars.Context().run(time.time)])
 
     def values(self, event: str, id: int) -> list[Any]:
         """Returns the values of an operation's earlier events in this session."""

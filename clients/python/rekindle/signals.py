@@ -18,7 +18,6 @@ from .durations import Duration, seconds
 from .errors import PayloadError, PayloadTooLarge, UsageError, printable
 from .worker.replay import decoding
 from .worker.steps import signatures
-from .worker.values.clock_readings import without_readings
 
 if TYPE_CHECKING:
     from .worker.replay.run import RoleRun
@@ -58,7 +57,7 @@ class Request(Generic[T]):
 
         With `deterministic=False`, that is at the role's next `ctx.checkpoint`, or when it returns.
         """
-        self._answer(_encode(without_readings(self._context._run.clock, value), "the reply"), None)
+        self._answer(_encode(value, "the reply"), None)
 
     async def reject(self, reason: str) -> None:
         """Makes the client's call raise `InvalidRequest` with this reason."""
@@ -310,7 +309,7 @@ class Signals:
             PayloadError: The value cannot be encoded or exceeds 512 KiB.
         """
         run = self._enter_signals("publish")
-        encoded = _encode(without_readings(run.clock, value), "the published value")
+        encoded = _encode(value, "the published value")
         await run.credit.emit('"type":"publish"', encoded, run.tasks.is_concurrent)
 
     def label(self, key: str, value: object) -> Awaitable[None]:

@@ -11,11 +11,12 @@ MANUAL = Path(__file__).parents[3] / "docs/reference/python-sdk.md"
 
 ALLOWED = {
     "syntax trees": "codecs/functions roles worker/released/hash_order worker/replay/checkpoints/loops "
-    "worker/replay/checkpoints/outlines lint/calls lint/clocks lint/reach lint/expressions lint/frames lint/loops lint/operators "
-    "lint/patterns lint/sources lint/statements worker/values/assignments",
+    "worker/replay/checkpoints/outlines lint/calls lint/expressions lint/frames lint/loops lint/operators "
+    "lint/patterns lint/sources lint/statements worker/replay/sources/sharing worker/values/assignments",
     "frames": "app serving/roles source_files workflows worker/diagnostics/debugger worker/diagnostics/watchdog "
-    "worker/steps/timer_markers worker/replay/places worker/replay/primitives worker/transport/introspection",
-    "ctypes": "codecs/sets worker/transport/mappings",
+    "worker/steps/timer_markers worker/replay/places worker/replay/primitives worker/transport/introspection "
+    "worker/replay/sources/callers worker/replay/sources/sharing",
+    "ctypes": "codecs/sets worker/replay/sources/interception worker/transport/mappings",
 }
 # For each file, the names under which the manual lists its patches.
 PATCHES = {
@@ -32,6 +33,7 @@ PATCHES = {
     "worker/host": "set_task_factory call_at",
     "worker/replay/checkpoints/progress": "getrandbits",
     "worker/replay/primitives": "asyncio.Lock",
+    "worker/replay/sources/interception": "time datetime random uuid.uuid4",
 }
 # These use `setattr` or `vars` only to store data, or on objects that they have created.
 ASSIGNMENTS = (

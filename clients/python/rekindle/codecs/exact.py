@@ -302,16 +302,10 @@ _ENCODERS: dict[type, Encoder] = {
     time: _tagged("moment", _moment),
     types.SimpleNamespace: _tagged("object", lambda value: (name_of(type(value)), vars(value))),
     types.FunctionType: _reference,
-    types.BuiltinFunctionType: _reference,
     types.MethodType: _method,
     partial: _tagged("partial", lambda value: (value.func, list(value.args), value.keywords)),
     Rebuilt: _tagged("rebuilt", lambda value: [value.call]),
 }
-
-
-def encode_as_float(cls: type[float]) -> None:
-    """Records the instances of one of the SDK's own subclasses as plain numbers."""
-    _ENCODERS[cls] = lambda value, writer: _walk(float(value), writer)
 
 
 @lru_cache(maxsize=1024)
@@ -322,7 +316,7 @@ def _encoder(cls: type) -> Encoder:
         return _ENCODERS[cls]
     names = lineage(cls)
     package = cls.__module__.partition(".")[0]
-    if issubclass(cls, type):
+    if issubclass(cls, type | types.BuiltinFunctionType):
         return _reference
     if issubclass(cls, Enum):
         return _member

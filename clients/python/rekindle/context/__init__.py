@@ -26,7 +26,7 @@ class Context(Families, Messages, Children, Steps, Clock, Outputs, Checkpoints, 
     """A role's connection to its session.
 
     After a crash the role's function runs again and gets the recorded answers to these calls. Everything else in it
-    must be deterministic: put I/O, clocks and randomness into `step`, or use `now`, `random` and `uuid`.
+    must be deterministic: put I/O into `step`. A replay repeats its clocks, `random` and `uuid4`.
 
     Attributes:
         role: The role's name, such as `shop` or `trainer[3]`.

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING
 
 from ..durations import Duration, seconds
 from ..errors import Aborted, UsageError
 from ..worker.steps import current_attempt, signatures
+from ..worker.transport import real_time
 from ..worker.transport.introspection import Answer
 
 if TYPE_CHECKING:
@@ -59,6 +59,6 @@ class Base:
             fields += f',"signature":{signatures.dump(signed["signature"])}'
         if call == "sleep" and run.tasks.has_set_timer and run.records_timers:
             run.firings.note_wait(key)
-        timer.sleeps_until = time.monotonic() + ms / 1000
+        timer.sleeps_until = real_time.monotonic() + ms / 1000
         run.timers[run.request("sleep", fields)] = timer
         return timer, key

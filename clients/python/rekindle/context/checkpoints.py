@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable
 from typing import Any
 
@@ -13,6 +12,7 @@ from ..roles import Role
 from ..worker.replay import timeouts, upgrade
 from ..worker.replay.checkpoints.progress import NO_STATE
 from ..worker.steps import readings
+from ..worker.transport import real_time
 from ..worker.transport.introspection import Answer
 from .base import Base
 
@@ -55,7 +55,7 @@ class Checkpoints(Base):
         self._run.checkpoint.precedes_effects = self._run.has_ledger and not role.is_deterministic
         self._has_saved = False
         self._saves_every_round, self._save_again_at = role.saves_every_round, 0.0
-        self._local_at = time.monotonic() + _LOCAL_INTERVAL
+        self._local_at = real_time.monotonic() + _LOCAL_INTERVAL
         self._local_calls = _LOCAL_CALLS if role.saves_locally else math.inf
 
     async def checkpoint(self, state: Any = None, load: Callable[..., Any] | None = None) -> None:
@@ -92,18 +92,18 @@ class Checkpoints(Base):
         checkpoint = run.checkpoint
         if self._checkpoint_every and progress.checkpoint_calls % self._checkpoint_every == 0:
             checkpoint.is_due = True
-        if self._saves_every_round and time.monotonic() >= self._save_again_at:
+        if self._saves_every_round and real_time.monotonic() >= self._save_again_at:
             checkpoint.is_due = True
         if state is None and not progress.can_restore(state):
             state = NO_STATE
         if not checkpoint.is_due and load is None:
             is_stateless = state is None or state is NO_STATE
-            if progress.calls >= self._local_calls or (is_stateless and time.monotonic() >= self._local_at):
+            if progress.calls >= self._local_calls or (is_stateless and real_time.monotonic() >= self._local_at):
                 self._save_locally(state)
         if checkpoint.precedes_effects:
-            await self._save_choice(state, load, time.monotonic())
+            await self._save_choice(state, load, real_time.monotonic())
         elif checkpoint.is_due and run.can_checkpoint():
-            await self._save(state, load, time.monotonic())
+            await self._save(state, load, real_time.monotonic())
         elif checkpoint.is_due and (run.children.awaited or run.inbox.listens):
             checkpoint.delays += 1
             if checkpoint.delays == _MAX_DELAYS:
@@ -150,11 +150,13 @@ class Checkpoints(Base):
             if not run.can_checkpoint():
                 return
         compensations = readings.for_checkpoint(self._steps.compensations, state)
+        if "clock" in progress.sources:
+            run.clock.note_checkpoint()
         content_type, parts = progress.save(state, directory, compensations, run.now_ms)
         size = codecs.size((content_type, parts))
         self._postpone_local_save(size)
         if size > _SMALL_CHECKPOINT_BYTES:
-            self._save_again_at = began + (time.monotonic() - began) / _MAX_SAVING_SHARE
+            self._save_again_at = began + (real_time.monotonic() - began) / _MAX_SAVING_SHARE
         run.checkpoint.is_due = False
         run.checkpoint.delays = 0
         run.checkpoint.skipped_because = ""
@@ -169,7 +171,7 @@ class Checkpoints(Base):
         # The copies of a voting role would each choose their own moments.
         if self._steps.compensations or run.timers or "replica" in run.start or not run.can_checkpoint():
             return
-        self._local_at = time.monotonic() + _LOCAL_INTERVAL
+        self._local_at = real_time.monotonic() + _LOCAL_INTERVAL
         try:
             content_type, parts = run.progress.save(state, None, ([], {}), run.now_ms)
         except PayloadError:

@@ -12,7 +12,6 @@ from ..app import App
 from ..durations import Duration
 from ..errors import UsageError
 from ..signatures import CallOptions, ChildOptions, Input, MapFunction, WithInput, WithoutInput
-from ..worker.values.clock_readings import without_readings
 from .steps import Steps
 
 if TYPE_CHECKING:
@@ -76,7 +75,7 @@ class Children(Steps):
         name, type = _target("call", app, type)
         run.note_effect(name)
         self._steps.abandoned.interrupt()
-        child = children.request(run, name, without_readings(run.clock, input), key, timeout, sizes, priority, started=False, finished=True)
+        child = children.request(run, name, input, key, timeout, sizes, priority, started=False, finished=True)
         assert child.end is not None
         try:
             result = children.decode(run, await child.end, type)
@@ -123,7 +122,7 @@ class Children(Steps):
         name, type = _target("start", app, type)
         run.note_effect(name)
         self._steps.abandoned.interrupt()
-        child = children.request(run, name, without_readings(run.clock, input), key, timeout, sizes, priority, started=True, finished=not detach)
+        child = children.request(run, name, input, key, timeout, sizes, priority, started=True, finished=not detach)
         return await children.start(self, child, type, self._steps.attempts.grace_ms)
 
 

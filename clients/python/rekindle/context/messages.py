@@ -20,7 +20,6 @@ from ..errors import Timeout, UsageError
 from ..message import Message
 from ..worker.replay import places
 from ..worker.transport.introspection import Answer
-from ..worker.values.clock_readings import without_readings
 from .base import Base
 
 if TYPE_CHECKING:
@@ -44,7 +43,6 @@ class Messages(Base):
         Raises:
             PayloadError: The payload cannot be encoded or exceeds 256 MiB.
         """
-        payload = without_readings(self._run.clock, payload)
         encoded = codecs.check_size(plain.encode_message(payload), "the message", codecs.MESSAGE_BYTES)
         await self._send_encoded(to, label, encoded)
 

@@ -9,7 +9,6 @@ from .. import codecs
 from ..errors import UsageError
 from ..worker.steps import current_attempt
 from ..worker.transport import loops
-from ..worker.values.clock_readings import without_readings
 from .base import Base
 
 
@@ -21,7 +20,7 @@ class Outputs(Base):
     async def output(self, value: Any) -> None:
         """Emits a value exactly once. Clients see it when no failure can undo it."""
         run = self._enter("output")
-        encoded = codecs.check_size(codecs.encode(without_readings(run.clock, value)), "the output")
+        encoded = codecs.check_size(codecs.encode(value), "the output")
         run.progress.note_call()
         run.recorded.outputs -= 1
         await run.credit.emit('"type":"output"', encoded, run.tasks.is_concurrent)
@@ -34,7 +33,7 @@ class Outputs(Base):
         run = self._run
         if run.resources.lease is not None and asyncio.get_running_loop() is not run.loop:
             return await loops.run_on(run.loop, lambda: self.stream(value))
-        encoded = codecs.check_size(codecs.encode(without_readings(run.clock, value)), "the streamed value", codecs.LOGGED_BYTES)
+        encoded = codecs.check_size(codecs.encode(value), "the streamed value", codecs.LOGGED_BYTES)
         fields = '"type":"stream"'
         if (attempt := current_attempt.get()) is None:
             # The agent does not record it, so it does not show that a restored role has passed its checkpoint.

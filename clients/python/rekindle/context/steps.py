@@ -20,7 +20,6 @@ from ..worker.steps import hedging
 from ..worker.steps.call import Call
 from ..worker.steps.compensations import Compensation, check_reading, needed_keywords
 from ..worker.steps.step import Step
-from ..worker.values.clock_readings import without_readings
 from .base import Base
 
 T = TypeVar("T")
@@ -191,7 +190,6 @@ class Steps(Base):
             UnknownSession: The session has finished, or is neither a child nor within the reach of this one's tokens.
             InvalidRequest: It cannot receive this signal.
         """
-        payload = without_readings(self._run.clock, payload)
         encoded = codecs.join(codecs.check_size(codecs.encode(payload), "a signal", codecs.LOGGED_BYTES))
         address = {"session": session, "name": name, "role": role or "", "content_type": encoded[0]}
         await self._post("send_signal", f"signal {name}" + (f" to {role}" if role else ""), address, bytes(encoded[1]), payload)

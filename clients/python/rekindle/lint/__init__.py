@@ -17,7 +17,6 @@ from ..app import App
 from ..errors import summary
 from ..source_files import is_own
 from ..worker.steps.signatures import unknown_varies
-from . import clocks
 from .findings import Finding, Place, suggestion
 from .machine import compile_networks
 from .roles import check, own_roles
@@ -39,7 +38,6 @@ def report(app: App, directory: str, is_brief: bool) -> dict[str, Any]:
     try:
         networks = compile_networks(app, _COMPILE_TIMEOUT_S if is_brief else None) if own_roles(app) else {}
         verdicts = check(app, networks, deadline)
-        readings = list(clocks.check(app))
     except Exception as error:
         return {"warnings": [], "failure": summary(error)}
 
@@ -51,7 +49,6 @@ def report(app: App, directory: str, is_brief: bool) -> dict[str, Any]:
 
     return {
         "warnings": [entry(it.role, warning) for it in verdicts for warning in it.warnings]
-        + [entry(role, warning._replace(is_advisory=True)) for role, warning in readings]
         + [entry("", warning) for warning in _unknown_varies()],
         "followed": [it.role for it in verdicts if not it.obstacle],
         "not_followed": [

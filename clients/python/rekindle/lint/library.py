@@ -11,8 +11,9 @@ import sys
 import typing
 from types import FunctionType
 
+from .. import steps
 from ..message import family_of, names_several
-from . import functions, operators, reach, tasks
+from . import functions, operators, tasks
 from .findings import Place
 from .frames import Frame, Outcomes
 from .messages import Exchange
@@ -67,7 +68,7 @@ def is_logging(callee: Value) -> bool:
 
 def is_step(callee: Value) -> bool:
     """Whether a function has `@rekindle.step`. A step cannot send or receive."""
-    return reach.is_step(object_of(callee))
+    return type(function := object_of(callee)) is FunctionType and function.__globals__ is vars(steps)
 
 
 def is_expected_to_return(callee: Value) -> bool:

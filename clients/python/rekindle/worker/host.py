@@ -13,14 +13,14 @@ from .diagnostics import logs
 from .idle import IdleSweeper
 from .instance import Instance
 from .loading import Loader
-from .replay import primitives, shortcuts, tasks
-from .replay.clock import real_time
+from .replay import primitives, tasks
 from .replay.resources import Resources
 from .replay.run import RoleRun
 from .replay.scope import current_run
+from .replay.sources import interception
 from .steps import timer_markers
 from .stopping import stragglers
-from .transport import Header, introspection
+from .transport import Header, introspection, real_time
 from .transport.link import Link, Write
 
 _REMEMBERED_FAILURES = 1024
@@ -47,7 +47,8 @@ class Host:
         self._settling: dict[Instance, int] = {}
         loop.set_task_factory(tasks.create)
         primitives.track()
-        shortcuts.track()
+        tasks.order_completions()
+        interception.install()
         _track_timers(loop)
         logs.observe()
 
@@ -63,8 +64,6 @@ class Host:
             checkpoint, adopted = self._checkpoints.pop(id, None), self._adopted.pop(id, ())
             link = Link(id, header, self.write, self.idle.watch)
             run = RoleRun(link, header, self.loop, self.resources)
-            if run.clock is not None:
-                _track_time(self.loop)
             self.instances[id] = Instance(self, run, body, checkpoint, adopted)
         elif kind == "stopping":
             if (stopping := self.instances.get(header["instance"])) is not None:
@@ -126,26 +125,25 @@ def _track_timers(loop: asyncio.AbstractEventLoop) -> None:
     original = loop.call_at
 
     def call_at(
-        when: float, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None
+        when: float, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None, delay: float | None = None
     ) -> asyncio.TimerHandle:
         run = current_run.get() if context is None else context.get(current_run)
-        if run is not None and not run.records_timers:
+        if run is None:
+            return original(when, callback, *args, context=context)
+        if run is current_run.get():
+            run.tasks.note_timed_wait(is_sleep=len(args) == 2 and asyncio.isfuture(args[0]))
+            if run.repeats_sources():
+                callback, when = run.clock.alarm_at(when, callback) if delay is None else run.clock.alarm_after(delay, callback)
+        if not run.records_timers:
             run.tasks.has_set_timer = True
             return timer_markers.set_timer(run, original, when, (callback, *args), context)
-        if run is None or run.wake is None:
-            return original(real_time(when, None), callback, *args, context=context)
+        if run.wake is None:
+            return original(when, callback, *args, context=context)
         run.tasks.has_set_timer = True
         return run.firings.set(original, run.wake, when, (callback, *args), context)
 
-    vars(loop)["call_at"] = call_at
+    def call_later(delay: float, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None) -> asyncio.TimerHandle:
+        """It reads no clock of the role, so a sleep needs no record of the time."""
+        return call_at(real_time.monotonic() + delay, callback, *args, context=context, delay=delay)
 
-
-def _track_time(loop: asyncio.AbstractEventLoop) -> None:
-    """Hands `loop.time()` to the clock of a replaying role. A process pays for this only once it has had such a role."""
-    original = loop.time
-
-    def time() -> float:
-        run = current_run.get()
-        return original() if run is None or run.clock is None else run.clock.read(original())
-
-    vars(loop).setdefault("time", time)
+    vars(loop).update(call_at=call_at, call_later=call_later, time=interception.loop_time)

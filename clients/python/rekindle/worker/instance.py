@@ -33,10 +33,9 @@ from .steps.step import Step, StepTable
 from .stopping import stragglers, survivors
 from .stopping.cancellation import Cancellation
 from .stopping.stop import Stop, end_tasks
-from .transport import Header
+from .transport import Header, real_time
 from .transport.introspection import Answer
 from .values import mutations, packages
-from .values.clock_readings import without_readings
 
 if TYPE_CHECKING:
     from .host import Host
@@ -94,7 +93,7 @@ class Instance:
     def receive(self, kind: str, header: Header, body: Body) -> None:
         """Handles a frame."""
         self.seen += 1
-        self.run.credit.resumed_at = time.monotonic()
+        self.run.credit.resumed_at = real_time.monotonic()
         if not self.link.is_active:
             self.link.note_activity()
         if self.link.is_aborted:
@@ -185,8 +184,6 @@ class Instance:
             run.crossings.note_answer(header.get("request", 0), not run.recorded.answers)
         if run.recorded.is_replaying:
             run.recorded.note_frame(kind)
-        if run.clock is not None and not run.recorded.is_replaying:
-            run.firings.finish_clock()
         if kind != "run":
             run.delivered += 1
             run.tasks.woken_by_timer = None
@@ -366,7 +363,6 @@ class Instance:
         self.link.is_closed = True
         if failure is not None and not (self.link.is_stopped and isinstance(failure, asyncio.CancelledError)):
             if terminal is None and not self._stopping():
-                self.run.note_crash()
                 raise failure
             self._report(failure)
             self.link.log("error", failures.format_traceback(failure))
@@ -446,7 +442,7 @@ class Instance:
         if role is not self._app.first_role:
             return _NO_VALUE
         try:
-            return codecs.check_size(codecs.encode(without_readings(self.run.clock, value)), "it")
+            return codecs.check_size(codecs.encode(value), "it")
         except PayloadError as error:
             raise TerminalError(f"the result of role `{role.name}` cannot be saved: {error}") from None
 

@@ -16,6 +16,7 @@ from ..errors import UsageError
 from ..loader import load
 from .diagnostics import debugger, logs, mistakes, watchdog
 from .host import Host
+from .replay.sources import interception
 from .transport import buffers
 from .transport.connection import Connection
 from .transport.selector import WatchedSelector
@@ -33,6 +34,7 @@ def serve(file: str, module: str | None = None, variable: str | None = None) -> 
     selector = WatchedSelector()
     loop = mistakes.WorkerLoop(selector)
     asyncio.set_event_loop(loop)
+    interception.install()
     app = load(file, module, variable)
     logs.install()
     mistakes.report_missing_awaits()

@@ -66,8 +66,8 @@ async def worker(ctx: rekindle.Context, job: Job) -> None:
             return
         total = fold(total, message.payload)
         work.mark(job.progress, message.payload, ctx.replica or 0)
-        if ctx.replica == 2 and random.random() < job.flip_rate:
-            total ^= 1 << random.randrange(61)
+        if ctx.replica == 2 and random.SystemRandom().random() < job.flip_rate:
+            total ^= 1 << random.SystemRandom().randrange(61)
         if job.leak_bytes:
             leaked.append(b"x" * job.leak_bytes)
         if job.ledger:

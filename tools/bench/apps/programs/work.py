@@ -1,5 +1,6 @@
 """The work that every system does, and the progress file through which the benchmark observes it."""
 
+import contextvars
 import functools
 import os
 import struct
@@ -65,7 +66,8 @@ class Mark(NamedTuple):
 
 def mark(path: str, round: int = 0, counted: int = 0) -> None:
     """Appends to a progress file, without syncing it."""
-    os.write(_descriptor(path), _RECORD.pack(round, counted, os.getpid(), time.monotonic()))
+    # Outside its context, a role gets the real time in a replay too.
+    os.write(_descriptor(path), _RECORD.pack(round, counted, os.getpid(), contextvars.Context().run(time.monotonic)))
 
 
 def mark_count(path: str) -> int:

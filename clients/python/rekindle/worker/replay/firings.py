@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 from ..transport import Header
 from ..transport.link import Link
 from .checkpoints.progress import BEFORE_CHECKPOINT, Progress
-from .clock import ReplayClock, real_time
 from .memos import Memos
+from .sources.clock import Alarm
 from .threads import ThreadCounts
 
 _COMPLETE = "timers/complete"
@@ -56,7 +56,7 @@ class _Timer:
 
     handle: asyncio.TimerHandle
     lead: float
-    """That of the role's clock when the timer was set. `due` is on the real clock."""
+    """The time that the replay had skipped when the timer was set. `due` is on the real clock."""
 
     def __init__(self, name: Name, due: float, call: tuple[Any, ...], context: Context) -> None:
         self.name, self.due, self.callback, self.arguments, self.context = name, due, call[0], call[1:], context
@@ -86,7 +86,6 @@ class Firings:
     ) -> None:
         self.is_asking = False
         """An `elapse` has no answer yet."""
-        self.clock: ReplayClock | None = None
         self.threads: ThreadCounts | None = None
         self._link, self._progress, self._memos, self._loop, self._code = link, progress, memos, loop, code
         self._timers: dict[tuple[int, ...], _Timer] = {}
@@ -98,24 +97,24 @@ class Firings:
         self._repeats: Counter[tuple[int, int]] | None = Counter() if is_in_kit else None
         self._held_since: float | None = None
         self._threads_since: float | None = None
+        self._skipped_seconds = 0.0
         self._has_given_up = False
         self._may_lack_timeout = progress.is_restored
         self._announced: _Timer | None = None
         """The timeout of the latest wait, whose expiry the agent has been told."""
 
     def set(
-        self, schedule: Schedule, wake: Callable[[], None], when: float, call: tuple[Any, ...], context: Context | None
+        self, schedule: Schedule, wake: Callable[[], None], due: float, call: tuple[Any, ...], context: Context | None
     ) -> asyncio.TimerHandle:
         """Does the work of `loop.call_at`. `call` is the callback with its arguments, and `wake` leads to `ask`."""
         self._follow_position()
         is_sleep = len(call) == 3 and asyncio.isfuture(call[1])
         self._ordinals[is_sleep] += 1
-        due = real_time(when, self.clock)
-        delay_ms = (due - time.monotonic()) * 1000
+        delay_ms = (call[0].delay if isinstance(call[0], Alarm) else due - time.monotonic()) * 1000
         delay_ms = round(max(delay_ms, 0)) if delay_ms < _MAX_DELAY_MS else _MAX_DELAY_MS
         name = Name(*self._position, int(is_sleep), self._ordinals[is_sleep], delay_ms)
         timer = _Timer(name, due, call, copy_context() if context is None else context)
-        timer.lead = 0 if self.clock is None else self.clock.lead
+        timer.lead = self._skipped_seconds
         timer.handle = schedule(due, self._note_due, timer, wake, context=timer.context)
         if len(self._timers) >= self._prune_at:
             self._timers = {key: it for key, it in self._timers.items() if it.is_pending}
@@ -213,9 +212,13 @@ class Firings:
             self.threads.record(names[0][:-1])
         if firing == "replayed":
             for name in names:
-                self._fire(self._find(name, position[0], code == self._code))
+                timers = self._find(name, position[0], code == self._code)
+                for found in timers:
+                    self._skipped_seconds = max(self._skipped_seconds, found.due + found.lead - time.monotonic())
+                    if isinstance(found.callback, Alarm):
+                        found.callback.recorded_delay = (name.delay_ms + 1) / 1000
+                self._fire(timers)
             return
-        self.finish_clock()
         self.is_asking = False
         if firing != "declined":
             self._fire([timer for name in names if (timer := self._timers.get(name[:-1])) is not None])
@@ -224,19 +227,14 @@ class Firings:
         elif firing == "recorded" and not self._may_lack_timeout and self._repeats is None:
             self._memos.put(_COMPLETE, "", lasting=True)
 
-    def finish_clock(self) -> None:
-        """Precedes a frame that is not replayed."""
-        if self.clock is not None and not (self.clock.is_finished or self._link.unseen_firings):
-            self.clock.finish()
-
     def _awaits_thread(self, names: list[Name]) -> bool:
         """Whether a thread still runs that had ended when the recorded timers fired. It gets the time that the replay has skipped."""
-        if self.clock is None or self.threads is None or not self.threads.has_more_than_recorded(names[0][:-1]):
+        if self.threads is None or not self.threads.has_more_than_recorded(names[0][:-1]):
             self._threads_since = None
             return False
         now = time.monotonic()
         self._threads_since = self._threads_since or now
-        took_seconds = self.clock.skipped + max(name.delay_ms for name in names) / 1000
+        took_seconds = self._skipped_seconds + max(name.delay_ms for name in names) / 1000
         return now < self._threads_since + 2 * took_seconds + _PATIENCE_SECONDS
 
     def _note_due(self, timer: _Timer, wake: Callable[[], None]) -> None:
@@ -252,9 +250,6 @@ class Firings:
         for timer in timers:
             if timer.is_pending:
                 timer.has_fired = True
-                if self.clock is not None:
-                    # A callback may compare its deadline with the time, as anyio's does.
-                    self.clock.skip_to(timer.due + timer.lead)
                 self._loop.call_soon(timer.run, context=timer.context)
 
     def _find(self, name: Name, round: int, is_same_code: bool) -> list[_Timer]:

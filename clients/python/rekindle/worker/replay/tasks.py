@@ -7,9 +7,11 @@ memory addresses.
 from __future__ import annotations
 
 import asyncio
+import functools
 import itertools
 import sys
 from collections.abc import Callable, Generator
+from types import FunctionType
 from typing import Any, NamedTuple
 
 from ..transport import introspection
@@ -288,7 +290,21 @@ def create(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> a
     return task
 
 
-def in_order(awaitables: Any) -> Any:
+@functools.cache
+def order_completions() -> None:
+    """Changes `asyncio.as_completed` in place, because the app may have imported it by name. Code outside roles is not affected."""
+    function: Any = asyncio.tasks.as_completed
+    original = FunctionType(function.__code__, function.__globals__)
+    function.__kwdefaults__ = {"timeout": None, "_to": lambda fs, timeout: original(_in_order(fs), timeout=timeout)}
+    function.__code__ = _as_completed.__code__
+
+
+def _as_completed(fs: Any, *, timeout: Any = None, _to: Any = None) -> Any:
+    """Its code runs with the globals of asyncio."""
+    return _to(fs, timeout)
+
+
+def _in_order(awaitables: Any) -> Any:
     """Starts the coroutines that a role passes to `asyncio.as_completed` in the given order.
 
     asyncio starts them in the order of their addresses, so steps with one key would swap results on replay.

@@ -5,7 +5,6 @@ The step must be the role's only request, so that no other answer can come first
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -13,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from ... import codecs
 from ...codecs import Body, Encoded
 from ..replay.scope import current_run
-from ..transport import Header, introspection
+from ..transport import Header, introspection, real_time
 
 if TYPE_CHECKING:
     from ..replay.mailbox import Delivery
@@ -48,7 +47,7 @@ class Forecast:
         recorded = step["key"], step["version"], step["arguments"], step["code"]
         if recorded != (call.key, signature["version"], signature["arguments"], signature.get("code")):
             return None
-        now = time.monotonic()
+        now = real_time.monotonic()
         self._expires = self._expires or now + _FORECAST_SECONDS
         if now > self._expires or introspection.must_yield(run.loop, current_run):
             return None
@@ -67,7 +66,7 @@ class Early:
 
     def answer(self, call: Call, request: int, result: Encoded) -> Delivery | None:
         """Returns None if the role has to wait for the agent all the same."""
-        run, now = call.run, time.monotonic()
+        run, now = call.run, real_time.monotonic()
         if now - self.requested > _MAX_EARLY_SECONDS or codecs.size(result) > _MAX_EARLY_BYTES:
             return None
         if run.rules.settles_calls and now - self.granted > _MAX_UNREAD_STOP_SECONDS:

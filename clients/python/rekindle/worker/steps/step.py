@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import time
 from json.encoder import encode_basestring_ascii as quote
 from types import FrameType
 from typing import TYPE_CHECKING, Any, Literal
@@ -17,7 +16,7 @@ from .. import undo
 from ..released import swaps
 from ..replay import decoding
 from ..stopping.abandoned import Abandoned
-from ..transport import Header
+from ..transport import Header, real_time
 from ..transport.grant import Grant
 from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
@@ -142,7 +141,7 @@ class Step:
         self._signature = f',"signature":{signatures.dump(signature)},"ahead":true' if signature else ""
         if signature and "opaque" in signature and (noted := table.opaque_calls.get(call.name)) and noted.is_ordered:
             self._signature += ',"ordered":true'
-        self._created = time.monotonic()
+        self._created = real_time.monotonic()
         self._state: State = "requested"
         self._request, self._first_request = 0, call.run.link.last_request + 1
         if not table.has_new_outcome:
@@ -174,11 +173,11 @@ class Step:
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
             self.attempt.grant = grant
             if "early" in header:
-                self.attempt.early = Early(header["early"], self._created, time.monotonic())
+                self.attempt.early = Early(header["early"], self._created, real_time.monotonic())
             if (loan := call.run.resources.loan) is not None:
                 self.attempt.place = loan.take(call.run.link.id)
             if "remaining_ms" in header:
-                self.attempt.session_deadline = time.monotonic() + header["remaining_ms"] / 1000
+                self.attempt.session_deadline = real_time.monotonic() + header["remaining_ms"] / 1000
             self._table.session_deadline = self.attempt.session_deadline
             self.attempt.true_number += header.get("reruns", 0)
             if "heartbeat" in header:

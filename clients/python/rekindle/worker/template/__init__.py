@@ -15,6 +15,7 @@ import sys
 from importlib import import_module
 
 from .. import process  # noqa: F401 - Every worker needs it.
+from ..replay.sources import interception
 from . import hazards, identity
 
 _LENGTH = struct.Struct(">I")
@@ -27,6 +28,7 @@ def serve(arguments: list[str]) -> list[str]:
     control = socket.socket(fileno=0)
     if len(arguments) > 2:
         import_module("argparse")
+    interception.install()
     obstacle = hazards.preload() or hazards.in_modules() or hazards.in_process(inherited) or hazards.in_memory() or identity.obstacle()
     paths = hazards.import_paths()
     # A collection would write to every object, and so copy the pages that the workers share.

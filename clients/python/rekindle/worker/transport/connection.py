@@ -12,13 +12,12 @@ import os
 import selectors
 import socket
 import struct
-import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 
 from ...codecs.envelope import Body, Part, scan
-from . import Header
+from . import Header, real_time
 from .buffers import BufferPool
 from .introspection import has_ready_callbacks, run_ready_callbacks, time_until_iteration
 from .loans import Loans
@@ -98,7 +97,7 @@ class Connection:
             self._batch.append(PREFIX.pack(instance, len(head), length) + head)
             self._write_large(parts)
             return
-        if time.monotonic() > self._batch_deadline:
+        if real_time.monotonic() > self._batch_deadline:
             # A role that computes between its sends may not let the loop iterate for a long time.
             self._close_batch()
             self._drain()
@@ -118,7 +117,7 @@ class Connection:
         else:
             data = b"".join(self._batch)
             self._batch.clear()
-            self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
+            self._batch_deadline = real_time.monotonic() + _MAX_BATCH_SECONDS
             try:
                 sent = self._transmit(data)
             except OSError:
@@ -131,7 +130,7 @@ class Connection:
     def _close_batch(self) -> None:
         self._unsent.append(memoryview(b"".join(self._batch)))
         self._batch.clear()
-        self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
+        self._batch_deadline = real_time.monotonic() + _MAX_BATCH_SECONDS
 
     def _write_shared(self, frame: bytes, parts: Sequence[Part], length: int) -> bool:
         """Passes the body in shared memory, if a buffer is available and the socket takes its descriptor now."""
@@ -192,14 +191,14 @@ class Connection:
         loop, descriptor = self._loop, self._socket.fileno()
         if has_ready_callbacks(loop):
             # They belong to this iteration.
-            self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
+            self._batch_deadline = real_time.monotonic() + _MAX_BATCH_SECONDS
             self._take_frames()
             if not self._flush_scheduled:
                 self._schedule_flush()
             return
         event: str | None = "input"
         while event:
-            self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
+            self._batch_deadline = real_time.monotonic() + _MAX_BATCH_SECONDS
             if event == "input":
                 self._take_frames()
             # The flush follows the tasks that these frames woke, and the outcomes that threads have reported.

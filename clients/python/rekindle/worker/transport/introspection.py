@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import math
 import sys
-import time
 from collections.abc import Callable, Collection, Iterator
 from contextvars import Context, ContextVar
 from types import CoroutineType, FrameType
 from typing import Any, NamedTuple, TypeVar
+
+from . import real_time
 
 
 T = TypeVar("T")
@@ -77,7 +78,7 @@ def time_until_iteration(loop: Any) -> float | None:
     if loop._stopping:
         return 0
     timers = loop._scheduled
-    return timers[0]._when - time.monotonic() if timers else None
+    return timers[0]._when - real_time.monotonic() if timers else None
 
 
 def runnable(loop: Any, owner: ContextVar[T]) -> set[T]:

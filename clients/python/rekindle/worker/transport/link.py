@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import sys
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from json.encoder import encode_basestring_ascii as quote
@@ -13,7 +12,7 @@ from typing import NoReturn
 from ... import codecs
 from ...codecs.envelope import Body, Encoded, Part
 from ...errors import Aborted
-from . import Header
+from . import Header, real_time
 from .grant import Send
 from .holdback import Holdback
 from .introspection import Answer
@@ -168,7 +167,7 @@ class Credit:
         self._link = link
         self._bytes = _INITIAL_CREDIT_BYTES
         self._is_waived = False
-        self.resumed_at = time.monotonic()
+        self.resumed_at = real_time.monotonic()
         """When the role last had a frame, or let others run."""
 
     async def emit(self, fields: str, encoded: Encoded, is_concurrent: bool, send: Send | None = None) -> None:
@@ -179,9 +178,9 @@ class Credit:
         self._spend(fields, encoded, send)
         # A role that emits without ever waiting must let other instances run. One with several tasks is exempt,
         # because yielding by the clock would interleave them differently on replay.
-        if not is_concurrent and time.monotonic() > self.resumed_at + _TIME_SLICE:
+        if not is_concurrent and real_time.monotonic() > self.resumed_at + _TIME_SLICE:
             await asyncio.sleep(0)
-            self.resumed_at = time.monotonic()
+            self.resumed_at = real_time.monotonic()
 
     async def _emit_later(self, fields: str, encoded: Encoded, send: Send | None) -> None:
         """Waits for credit, first come first served."""

@@ -33,21 +33,6 @@ def file(tmp_path):
     return tmp_path / "ask.py"
 
 
-def test_a_warning_about_a_clock_does_not_fail_the_check(tmp_path):
-    (tmp_path / "slow.py").write_text("""import logging, time, rekindle
-app = rekindle.App("slow")
-
-@app.workflow
-async def flow(ctx):
-    began = time.monotonic()
-    await ctx.step("work", lambda: None)
-    if time.monotonic() - began > 5:
-        await ctx.step("report", lambda: logging.warning("slow"))
-""")
-    report = json.loads(cli("check", tmp_path / "slow.py", "-o", "json").stdout)
-    assert report["passed"] and [(it["line"], it["advisory"]) for it in report["warnings"]] == [(8, True)]
-
-
 def test_a_mistyped_rejection_in_the_checkout_example(tmp_path, monkeypatch):
     saga = shutil.copytree(ROOT / "examples/fastapi-checkout", tmp_path / "shop") / "saga.py"
     saga.write_text(saga.read_text().replace('== "reject"', '== "rejected"'))

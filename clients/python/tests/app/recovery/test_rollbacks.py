@@ -39,7 +39,7 @@ async def shop(ctx, directory: str):
     await ctx.step("reserve", effect, directory, "reserve")
     await ctx.step("charge", effect, directory, "charge", compensate=refund)
     await ctx.step("ship", ship, directory)
-    token = random.random() if {noisy} else 0
+    token = random.SystemRandom().random() if {noisy} else 0
     await ctx.send("mailer", "shipped", token)
     assert (await ctx.receive("mailer")).payload == token
     if {noisy} and not os.path.exists(f"{{directory}}/crashed"):

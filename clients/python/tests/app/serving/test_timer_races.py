@@ -46,8 +46,8 @@ class Race:
                 armed.pop()()
 
         def capture(loop, when, callback, *args, context=None):
-            """A timer for the time -1 is fired by the frame, and then by the loop if it is set again."""
-            if when == -1 and not self.is_armed:
+            """A timer for a negative time is fired by the frame, and then by the loop if it is set again."""
+            if when < 0 and not self.is_armed:
                 self.is_armed = True
                 armed.append(partial(contextvars.copy_context().run, callback, *args))
                 return call_at(loop, loop.time(), int)
@@ -67,7 +67,7 @@ class Race:
             with timers, contextlib.suppress(asyncio.CancelledError):
                 while count < ROUNDS:
                     if count == (self.counts[0] if self.counts else RACED):
-                        when = loop.time() + self.replay_delay if self.counts else -1
+                        when = loop.time() + self.replay_delay if self.counts else -1e9
                         timers.callback(loop.call_at(when, asyncio.current_task().cancel).cancel)
                     await CALLS[call](ctx)
                     count += 1

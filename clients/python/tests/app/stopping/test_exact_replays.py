@@ -2,8 +2,6 @@
 
 import asyncio
 import contextlib
-import subprocess
-import sys
 import threading
 import time
 import uuid
@@ -14,7 +12,6 @@ from helpers.journals import write_edition
 
 import rekindle
 from rekindle import testing
-from rekindle.worker.replay.run import RoleRun
 from tools.cluster import TIMEOUT, Cluster, until
 
 NEVER = 10 * TIMEOUT
@@ -148,58 +145,28 @@ async def misses(kind, work, seconds):
 DEADLINES = ["wait_for", pytest.param("timeout_at", marks=pytest.mark.skipif(not hasattr(asyncio, "timeout"), reason="Python 3.11"))]
 
 
+async def rest_of_budget(ctx, has_passed):
+    """The step takes no time in a replay."""
+    deadline = time.monotonic() + (0.01 if has_passed else NEVER)
+    await ctx.step("spend", time.sleep, 0.02, idempotent=True)
+    return deadline - time.monotonic()
+
+
 @pytest.mark.parametrize("has_passed", [True, False])
-@pytest.mark.parametrize("kind", DEADLINES)
+@pytest.mark.parametrize("kind", [*DEADLINES, "sleep"])
 def test_a_deadline_has_passed_in_a_replay_only_if_it_had_in_the_first_run(make_provider, kind, has_passed):
     provider, runs = make_provider(evict_after=0.01), []
 
     @provider.app.workflow
     async def flow(ctx):
         await ctx.checkpoint()
-        seconds = -1 if has_passed != bool(runs) else NEVER
-        runs.append(await misses(kind, lambda: ctx.sleep(NEVER if has_passed else 0.001), seconds))
-        await ctx.signal("end")
-
-    with provider.serve() as client:
-        assert replay(provider, client.start(flow)) == ("completed", [])
-    assert len(runs) > 1 and set(runs) == {has_passed}
-
-
-@pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
-@pytest.mark.parametrize("kind", DEADLINES)
-def test_a_fork_and_a_rewind_keep_only_the_passed_deadlines_before_their_line(provider, kind):
-    runs = []
-
-    @provider.app.workflow
-    async def flow(ctx):
-        seconds = NEVER if runs else -1
-        before = await misses(kind, lambda: asyncio.sleep(NEVER), seconds)
-        await ctx.step("decide", bool, before, idempotent=True)
-        runs.append([before, await misses(kind, lambda: asyncio.sleep(0), seconds)])
-        await ctx.signal("end")
-
-    with provider.serve() as client:
-        handle = client.start(flow)
-        until(lambda: handle.status().questions)
-        fork = handle.fork(step="decide")
-        handle.rewind(step="decide")
-        for session in (handle, fork):
-            session.send("end")
-            session.result(TIMEOUT, or_paused=True)
-    assert runs[0] == [True, True] and len(runs) >= 3 and all(it == [True, False] for it in runs[1:])
-
-
-@pytest.mark.parametrize("has_passed", [True, False])
-def test_a_sleep_for_the_rest_of_a_budget_wins_the_same_race_in_a_replay(make_provider, has_passed):
-    provider, runs = make_provider(evict_after=0.01), []
-
-    @provider.app.workflow
-    async def flow(ctx):
-        other = asyncio.ensure_future(ctx.sleep(NEVER if has_passed else 0.001))
-        timer = asyncio.ensure_future(asyncio.sleep(-1 if has_passed != bool(runs) else NEVER))
-        done, _ = await asyncio.wait([other, timer], return_when="FIRST_COMPLETED")
-        runs.append(timer in done)
-        other.cancel(), timer.cancel()
+        seconds, work = await rest_of_budget(ctx, has_passed), lambda: ctx.sleep(NEVER if has_passed else 0.001)
+        if kind == "sleep":
+            other, timer = asyncio.ensure_future(work()), asyncio.ensure_future(asyncio.sleep(seconds))
+            runs.append(timer in (await asyncio.wait([other, timer], return_when="FIRST_COMPLETED"))[0])
+            other.cancel(), timer.cancel()
+        else:
+            runs.append(await misses(kind, work, seconds))
         await ctx.signal("end")
 
     with provider.serve() as client:
@@ -226,51 +193,6 @@ def test_a_replayed_answer_does_not_overtake_the_expiry_of_a_passed_deadline(mak
     with provider.serve() as client:
         assert replay(provider, client.start(flow))[0] == "completed"
     assert len(runs) > 1 and len(set(runs)) == 1 and runs[0][0]
-
-
-@pytest.mark.parametrize("kind", DEADLINES)
-def test_an_edit_changes_no_recorded_deadline(make_provider, monkeypatch, kind):
-    provider, runs = make_provider(evict_after=0.01), []
-    monkeypatch.setattr(RoleRun, "_code", lambda _: len(runs))
-
-    @provider.app.workflow
-    async def flow(ctx):
-        first = await misses(kind, lambda: asyncio.sleep(NEVER), -1)
-        second = await misses(kind, lambda: ctx.sleep(0.001), -1 if runs else NEVER)
-        if runs:
-            await misses(kind, lambda: asyncio.sleep(0), NEVER)
-        runs.append([first, second, await misses(kind, lambda: asyncio.sleep(NEVER), -1)])
-        await ctx.signal("end")
-
-    with provider.serve() as client:
-        assert replay(provider, client.start(flow)) == ("completed", [])
-    assert len(runs) > 1 and all(it == [True, False, True] for it in runs)
-
-
-def test_deadlines_are_tracked_while_a_test_mocks_asyncio():
-    program = """if True:
-        import asyncio, unittest.mock as mock
-        from rekindle.worker.replay import shortcuts
-        with mock.patch("asyncio.wait_for"), mock.patch("asyncio.sleep", autospec=True):
-            shortcuts.track()
-        assert asyncio.wait_for.__code__.co_filename == asyncio.sleep.__code__.co_filename == shortcuts.__file__
-        print(asyncio.run(asyncio.wait_for(fut=asyncio.sleep(delay=-1, result=7), timeout=None)))
-    """
-    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "7\n"
-
-
-def test_more_passed_deadlines_than_the_agent_has_memos_for_replay_alike(make_provider):
-    provider, runs = make_provider(evict_after=0.01), []
-
-    @provider.app.workflow
-    async def flow(ctx):
-        seconds = NEVER if runs else 0
-        runs.append([await misses("wait_for", lambda: asyncio.sleep(NEVER), seconds) for _ in range(510)])
-        await ctx.signal("end")
-
-    with provider.serve() as client:
-        assert replay(provider, client.start(flow)) == ("completed", [])
-    assert runs == [[True] * 510] * 2
 
 
 def test_a_deadline_of_anyio_expires_in_a_replay(make_provider):

@@ -50,7 +50,7 @@ def test_a_retry_with_a_time_limit_makes_no_unnoticed_attempt_in_a_replay(make_p
         if status == "paused":
             reason = handle.status().reason
             assert "skips its open wait for the signal `go`, and runs step `charge`" in reason
-            assert "a clock or a random value" in reason
+            assert "read outside a step" in reason
             assert len(attempts) == 1
             handle.resume(accept_changes=True)
             handle.result(TIMEOUT)

@@ -1,4 +1,4 @@
-"""The values of `ctx.uuid`, `ctx.random` and `ctx.now`, through a restore.
+"""The values of `ctx.uuid`, `ctx.random`, `ctx.now` and the standard library's sources, through a restore.
 
 A restored role runs the code before its loop again, which must draw the values that it drew the first time. Every other
 draw must continue from the checkpoint. The statement that draws tells which of the two it is.
@@ -6,6 +6,7 @@ draw must continue from the checkpoint. The statement that draws tells which of 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from .route import Route
 
 _MAX_SITES = 64
+_MAX_VALUES = 32
 
 
 class Records:
@@ -176,3 +178,41 @@ class Readings:
             self._last = site, now_ms
         records.put(site, now_ms)
         return now_ms
+
+
+class Prelude:
+    """What each line has got from the standard library's clocks and generators, in the last round in which it ran.
+
+    `route` is set while a restored role may not have reached its checkpoint.
+    """
+
+    def __init__(self, saved: Iterable[tuple[Site, Any]] = (), route: Route | None = None) -> None:
+        self.records, self.route = Records(saved, route), route
+        self._repeats: Counter[tuple[Site, str]] = Counter()
+
+    def is_repeated(self, site: Site) -> bool:
+        """Whether the role runs this line on its way back to its checkpoint."""
+        if self.route is None or not self.records.is_repeated(site):
+            return False
+        self.records.take_over(site, rewritten=True)
+        return True
+
+    def has_value(self, site: Site, kind: str, round: int | None = None) -> bool:
+        """With `round`, only a value of that round counts."""
+        entry = self.records.running.get(site, {})
+        return kind in entry and round in (None, entry[kind][0])
+
+    def repeat(self, site: Site, kind: str) -> Any:
+        """The next earlier value of a repeated line, or None."""
+        if not (self.is_repeated(site) and self.has_value(site, kind)):
+            return None
+        self._repeats[site, kind] += 1
+        values, count = self.records.running[site][kind], self._repeats[site, kind]
+        return values[count] if count < len(values) else None
+
+    def note(self, site: Site, kind: str, value: Any, round: int) -> None:
+        """Of many values, it keeps the first ones and the last."""
+        self.records.take_over(site)
+        entry = self.records.running.get(site, {})
+        entry[kind] = [*(entry[kind][:_MAX_VALUES] if self.has_value(site, kind, round) else [round]), value]
+        self.records.put(site, entry)

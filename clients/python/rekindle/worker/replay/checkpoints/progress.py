@@ -11,6 +11,7 @@ a new round of keys only if the role has used a key since the last one.
 from __future__ import annotations
 
 import contextlib
+import copy
 from collections.abc import Callable
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
@@ -23,7 +24,7 @@ from ... import undo
 from ...transport import Header
 from ...transport.link import Link
 from .. import places
-from .draws import Draws, Readings, Records
+from .draws import Draws, Prelude, Readings, Records
 from .uuids import Uuids
 
 if TYPE_CHECKING:
@@ -67,10 +68,10 @@ class Progress:
     # Without slots, an object with more than 30 attributes keeps them in a dict of its own, which is slower.
     __slots__ = (
         "__dict__", "_directory", "_dispatch_draws", "_first_calls", "_has_draws", "_head_draws", "_link",
-        "_loop_comes_first", "_marks", "_occurrences", "_passed", "_patch_calls", "_random", "_renewals", "_round_start", "_route",
-        "_saved_calls", "_saved_draws", "_saved_record", "_stable_round", "_start", "_tasks", "_uuids", "calls",
+        "_loop_comes_first", "_marks", "_numbered", "_occurrences", "_passed", "_patch_calls", "_random", "_renewals", "_round_start", "_route",
+        "_saved_calls", "_saved_draws", "_saved_record", "_saved_sources", "_stable_round", "_start", "_tasks", "_uuids", "calls",
         "checkpoint_calls", "code", "crashed", "dispatching", "has_blank_arguments", "is_restored", "is_source_unchanged",
-        "main", "may_repeat_call", "patches", "refused_patches", "replayed_sends", "saved_by", "source", "taken",
+        "main", "may_repeat_call", "patches", "refused_patches", "replayed_sends", "saved_by", "source", "sources", "taken",
     )
 
     def __init__(self, start: Header, link: Link) -> None:
@@ -114,18 +115,23 @@ class Progress:
         self._round_start = 0
         self._stable_round = 0
         self._uuids = 0
+        self._numbered = 0
+        """The batches of draws from the standard library. The agent numbers them together with the UUIDs."""
+        self.sources: dict[str, Any] = {}
+        """The state of the role's clock and of those draws."""
         self._renewals: Uuids | None = None
         self._tasks = 0
         self._random: Random | None = None
         self._loop_comes_first: bool | None = None
         """The role did not call the agent before its first `ctx.checkpoint` or `ctx.dispatch`. None until then."""
-        self._head_draws: tuple[int, Any] = (0, None)
+        self._head_draws: tuple[Any, Any] = (0, None)
         """At the role's last own call of `ctx.checkpoint`."""
-        self._dispatch_draws: tuple[int, Any] = (0, None)
+        self._dispatch_draws: tuple[Any, Any] = (0, None)
         """At its last call of `ctx.dispatch`."""
-        self._saved_draws: tuple[int, Any] | None = None
+        self._saved_draws: tuple[Any, Any] | None = None
         """Set until the role is back at its checkpoint, or beyond it."""
         self._saved_calls = 0
+        self._saved_sources: dict[str, Any] = {}
         self._saved_record: tuple[str, bytes] = ("", b"")
         self._route: Route | None = None
         """Leads to the call that saved the restored checkpoint."""
@@ -137,7 +143,7 @@ class Progress:
     @cached_property
     def _uuid_draws(self) -> Draws:
         self._has_draws = True
-        return Draws(lambda: self._uuids, partial(setattr, self, "_uuids"), self._branch_uuids)
+        return Draws(self._uuid_position, self._set_uuids, self._branch_uuids)
 
     @cached_property
     def _random_draws(self) -> Draws:
@@ -147,6 +153,15 @@ class Progress:
     @cached_property
     def _readings(self) -> Readings:
         return Readings(Records())
+
+    @cached_property
+    def prelude(self) -> Prelude:
+        """For a role that reads the standard library's sources."""
+        return Prelude()
+
+    def keyed_place(self) -> tuple[int, int, int]:
+        """Grows with each key. Outputs, messages and the time do not change it."""
+        return self._round(), self.taken, sum(self._occurrences.values())
 
     def key(self, name: str) -> str:
         """Returns the next key for a step or timer."""
@@ -159,7 +174,7 @@ class Progress:
 
     def _key_name(self, name: str) -> str:
         name = printable(name)
-        return self._digest(name).hex() if len(name.encode()) > _MAX_NAME_BYTES else name
+        return self.digest(name).hex() if len(name.encode()) > _MAX_NAME_BYTES else name
 
     def has_passed(self, key: str) -> bool:
         """Whether the role has used this key, or is in a later round."""
@@ -196,7 +211,7 @@ class Progress:
         self.taken = taken
         if taken and self._start.get("stable_keys"):
             self._has_draws = True
-            self._uuids = max(self._uuids, taken << 32)
+            self._uuids, self._numbered = max((self._uuids, self._numbered), (taken << 32, 0))
 
     def note_call(self, caller: FrameType | None = None) -> None:
         """Notes a call that the agent records. `caller` is its `places.calling_frame`, if known."""
@@ -219,10 +234,18 @@ class Progress:
         self._uuid_draws.prepare(places.site())
         self._uuids += 1
         renewals = self._renewals = self._renewals or Uuids(self._start, self._link)
+        number = self._uuids + self._numbered
         # An edit has added this draw before the checkpoint.
-        is_added = self._uuid_draws.is_repeating and self._uuids > renewals.last
-        suffix = "" if is_added else renewals.draw(self._uuids, (self.calls, answers), is_borrowing)
+        is_added = self._uuid_draws.is_repeating and number > renewals.last
+        suffix = "" if is_added else renewals.draw(number, (self.calls, answers), is_borrowing)
         return self.derive_uuid(f"uuid/{self._uuids}{suffix}")
+
+    def number_draws(self, answers: int, is_borrowing: bool) -> str:
+        """Reports a batch of draws from the standard library, and returns the suffix that renews them."""
+        self._uuid_draws.catch_up()
+        self._numbered += 1
+        self._renewals = self._renewals or Uuids(self._start, self._link)
+        return self._renewals.draw(self._uuids + self._numbered, (self.calls, answers), is_borrowing)
 
     def has_ambiguous_draw(self) -> bool:
         """Whether an edit has left it unclear which line repeats a draw from before the restored checkpoint."""
@@ -237,7 +260,7 @@ class Progress:
             _, role, joined, key = key.split("@", 3)
             seed = owner["seed"][:-_JOINED_CHARACTERS] if owner.get("joined") else owner["seed"]
             owner = {"seed": seed + joined, "role": role}
-        return UUID(bytes=self._digest(f"step/{key}{execution and '@'}{execution}", owner), version=4)
+        return UUID(bytes=self.digest(f"step/{key}{execution and '@'}{execution}", owner), version=4)
 
     def read_clock(self, now_ms: int) -> int:
         """Returns `now_ms`, or the earlier time if a restored role repeats the calling line."""
@@ -247,7 +270,7 @@ class Progress:
         """Returns a UUID that depends only on the session, the role and `purpose`."""
         from uuid import UUID
 
-        return UUID(bytes=self._digest(purpose), version=4)
+        return UUID(bytes=self.digest(purpose), version=4)
 
     def pass_checkpoint(self, state: Any) -> bool:
         """Counts a call of `ctx.checkpoint`.
@@ -332,6 +355,8 @@ class Progress:
         }
         if readings:
             record["readings"] = readings
+        if self.sources:
+            record["sources"] = {name: _without_generator(state) for name, state in self.sources.items()}
         if self.code:
             record["code"] = self.code
         if self.patches:
@@ -365,6 +390,8 @@ class Progress:
         if self.dispatching is None and "stop" in record:
             self._restore_sites(record)
             self._saved_record = content_type, bytes(body)
+        if "sources" in record:
+            self._restore_sources(record)
         for draws, saved in zip((self._uuid_draws, self._random_draws), self._saved_draws):
             draws.restore(saved, self._route, from_start=bool(self._loop_comes_first))
         state = record["state"]
@@ -398,7 +425,7 @@ class Progress:
 
         site = places.site()
         draws = [self._uuid_draws.records, self._random_draws.records] if self._has_draws else []
-        tables = [self._first_calls, self._readings.records, *draws]
+        tables = [self._first_calls, self._readings.records, *draws, *([self.prelude.records] if self.sources else [])]
         running = [site, *(its for table in tables for its in table.running)]
         self._marks = self._marks or Marks()
         marks, kept = self._marks.save(running, (its for table in tables for its in table.restored))
@@ -411,7 +438,17 @@ class Progress:
             "times": self._readings.records.save(kept),
             "first_calls": self._first_calls.save(kept),
             "marks": marks,
+            **({"prelude": self.prelude.records.save(kept)} if self.sources else {}),
         }
+
+    def _restore_sources(self, record: dict[str, Any]) -> None:
+        from .loops import Stop
+        from .marks import Marks
+        from .route import Route
+
+        self._marks = self._marks or Marks(record["marks"], self.is_source_unchanged)
+        self.prelude = Prelude(record["prelude"], self._route or Route(Stop(*record["stop"]), self._marks))
+        self._saved_sources, self.sources = record["sources"], copy.deepcopy(record["sources"])
 
     def _restore_sites(self, record: dict[str, Any]) -> None:
         from ...released.lines import NumberedLines
@@ -470,12 +507,14 @@ class Progress:
         assert self._saved_draws is not None
         self.checkpoint_calls = self._saved_calls
         self._load_draws(*self._saved_draws)
+        self.sources = copy.deepcopy(self._saved_sources)
         self._uuid_draws.begin_round()
         self._random_draws.begin_round()
         self._end_resumption()
 
     def _end_resumption(self) -> None:
         self._saved_draws, self._route, self._saved_record = None, None, ("", b"")
+        self.prelude.route = None
         self._uuid_draws.settle()
         self._random_draws.settle()
         if self._random is not None:
@@ -490,7 +529,7 @@ class Progress:
         if self._random is None:
             from random import Random
 
-            self._random = generator = Random(self._digest("random"))
+            self._random = generator = Random(self.digest("random"))
             if self._route is not None:
                 vars(generator).update({it: partial(self._draw, getattr(generator, it)) for it in _DRAWING_METHODS})
         return self._random
@@ -501,31 +540,42 @@ class Progress:
             self._random_draws.prepare_held(places.site())
         return method(*arguments)
 
-    def _draws(self) -> tuple[int, Any]:
-        return self._uuids, self._random and self._random.getstate()
+    def _draws(self) -> tuple[Any, Any]:
+        return self._uuid_position(), self._random and self._random.getstate()
 
-    def _load_draws(self, uuids: int, random: Any) -> None:
+    def _uuid_position(self) -> Any:
+        return (self._uuids, self._numbered) if self._numbered else self._uuids
+
+    def _set_uuids(self, position: Any) -> None:
+        self._uuids, self._numbered = position if isinstance(position, tuple) else (position, 0)
+
+    def _load_draws(self, uuids: Any, random: Any) -> None:
         self._uuid_draws.move_to(uuids)
         self._random_draws.move_to(random)
 
     def _branch_uuids(self, number: int) -> None:
-        self._uuids = int.from_bytes(self._digest(f"uuids/{self._saved_calls}/{number}")[:7], "big")
+        self._uuids = int.from_bytes(self.digest(f"uuids/{self._saved_calls}/{number}")[:7], "big")
 
     def _branch_random(self, number: int) -> None:
-        self._generator().seed(self._digest(f"random/{self._saved_calls}/{number}"))
+        self._generator().seed(self.digest(f"random/{self._saved_calls}/{number}"))
 
     def _set_random(self, state: Any) -> None:
         if state is not None:
             self._generator().setstate(state)
         elif self._random is not None:
-            self._random.seed(self._digest("random"))
+            self._random.seed(self.digest("random"))
 
-    def _digest(self, purpose: str, owner: Header | None = None) -> bytes:
+    def digest(self, purpose: str, owner: Header | None = None) -> bytes:
+        """Depends only on the session, the role and `purpose`."""
         from hashlib import blake2b
 
         start = owner or self._start
         text = f"{start['seed']}\0{start['role']}\0{purpose}"
         return blake2b(text.encode(), digest_size=16).digest()
+
+
+def _without_generator(state: dict[str, Any]) -> dict[str, Any]:
+    return {name: value.getstate() if hasattr(value, "getstate") else value for name, value in state.items()}
 
 
 def _is_same_state(saved: Any, state: Any) -> bool:

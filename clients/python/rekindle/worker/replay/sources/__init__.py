@@ -1,0 +1,1 @@
+"""Repeats what a role reads from the clocks and random generators of the standard library."""
