@@ -33,7 +33,7 @@ export interface Done {
 }
 
 export function note({ path, session, role }: World, event: string, id: number, value: unknown = null): void {
-  appendFileSync(path, `${JSON.stringify([event, id, session, role, value, PROCESS, Date.now() / 1000])}\n`);
+  appendFileSync(path, `${JSON.stringify([event, id, session, role, value, PROCESS, (performance.timeOrigin + process.uptime() * 1000) / 1000])}\n`);
 }
 
 export function values({ path, session }: World, event: string, id: number): unknown[] {

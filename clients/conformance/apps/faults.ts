@@ -1,5 +1,6 @@
 /** Programs that once repeated an effect or replayed differently, in TypeScript. ../README.md describes each. */
 
+import { randomInt } from "node:crypto";
 import { setTimeout } from "node:timers/promises";
 
 import { App, type Attempt, type Context, NotExecuted, TerminalError } from "rekindle";
@@ -95,7 +96,7 @@ const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = 
   },
 
   async differs(ctx, job) {
-    await ctx.send("hidden", "item", 10 + (Date.now() % 1_000_000));
+    await ctx.send("hidden", "item", 10 + randomInt(1_000_000_000));
     await ctx.receive("hidden");
     await ctx.step("effect", () => job.record("sent"));
     job.crashPoint("main");

@@ -1,6 +1,7 @@
 /** The TypeScript test kit, used as a user would. It needs the binary, so test_typescript.py runs it. */
 
 import assert from "node:assert/strict";
+import { randomInt } from "node:crypto";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 
@@ -76,7 +77,7 @@ test("a misspelt mock and a real compensation warn, and do not run in strict mod
 
 test("crashes find randomness, a lost loop state and a step that cannot recover", async () => {
   const crash = "everywhere";
-  await assert.rejects(testing.run(app.workflow("dice", async () => Math.random()), 0, { crash }), testing.Nondeterminism);
+  await assert.rejects(testing.run(app.workflow("dice", async () => randomInt(2 ** 40)), 0, { crash }), testing.Nondeterminism);
   const forgetful = app.workflow("forgetful", async (ctx) => {
     let sum = 0;
     for (let round = Number(ctx.restored ?? 0); round < 3; round++) {

@@ -164,8 +164,8 @@ export interface StepOptions<T> {
  * A role's connection to its session.
  *
  * After a crash the role's function runs again and gets the recorded answers to these calls, in the recorded order, so
- * `Promise.all` and `Promise.race` resolve the same way. Everything else in it must be deterministic: put I/O, timers,
- * clocks and randomness into `step`, or use `sleep`, `now`, `random` and `uuid`. `console` writes to the session's log.
+ * `Promise.all` and `Promise.race` resolve the same way. Everything else in it must be deterministic: put I/O into
+ * `step`, and wait with `sleep`. `Date`, `Math.random` and `randomUUID` repeat their values. `console` writes to the session's log.
  *
  * When the session is cancelled, pending calls reject with `CancelledError`, and so do all later calls outside
  * `cleanup`. When the role is evicted, paused or terminated, they never settle, so no `catch` or `finally` runs.

@@ -1,5 +1,7 @@
 /** Write the roles of a Rekindle app, and start and control its sessions. */
 
+import "./worker/interception.js";
+
 export { App } from "./app.js";
 export type { AppOptions, HostingOptions, RoleFunction, RoleOptions, ScheduleOptions } from "./app.js";
 export type { Workflow, WorkflowOptions } from "./app.js";

@@ -1,5 +1,6 @@
 import { type Duration, milliseconds } from "./durations.js";
 import { RekindleError, TerminalError, UsageError } from "./errors.js";
+import { unixMs } from "./real-time.js";
 
 /** A subclass of `Error`. */
 export type ErrorClass = abstract new (...parameters: never[]) => Error;
@@ -29,7 +30,7 @@ export class RetryAfter extends RekindleError {
   /** @param delay A duration, a time, or the text of a `Retry-After` header. */
   constructor(delay: Duration | Date, message?: string, options?: { cause?: unknown }) {
     const end = typeof delay === "string" ? fromHeader(delay) : delay;
-    const ms = milliseconds(end instanceof Date ? end.getTime() - Date.now() : end);
+    const ms = milliseconds(end instanceof Date ? end.getTime() - unixMs() : end);
     super(message ?? `the step asks for a retry in ${ms / 1000} s`, options);
     this.retryAfterMs = ms;
   }

@@ -3,6 +3,7 @@
 import { randomBytes } from "node:crypto";
 
 import { after } from "../durations.js";
+import { steadyMs } from "../real-time.js";
 import type { Host } from "../worker/host.js";
 import type { Instance } from "../worker/instance.js";
 import type { Grant, Owner } from "../worker/transport/grant.js";
@@ -50,7 +51,7 @@ export class AttemptTable {
       this.#running.delete(grant);
       this.#clearExpiry(grant);
     });
-    if (performance.now() > this.#sweepAtMs) this.#sweep();
+    if (steadyMs() > this.#sweepAtMs) this.#sweep();
   }
 
   /** Must follow the end of a connection. */
@@ -93,7 +94,7 @@ export class AttemptTable {
 
   /** No agent ever asks for some entries, such as those of a terminated session. */
   #sweep(): void {
-    this.#sweepAtMs = performance.now() + SWEEP_INTERVAL_MS;
+    this.#sweepAtMs = steadyMs() + SWEEP_INTERVAL_MS;
     const stale = [...this.entries].filter(([, { grant }]) => grant.released.done && !isWanted(grant));
     for (const [id] of stale.slice(0, -MAX_STALE_ENTRIES)) {
       this.entries.delete(id);

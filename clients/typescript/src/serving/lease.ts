@@ -1,11 +1,13 @@
 /** The time until which a connection's steps may start. The main thread and the thread of the sockets share it. */
 
+import { steadyNs } from "../real-time.js";
+
 /** The rest is for steps to end, and for clocks that run at different rates. */
 const USABLE_SHARE = 0.8;
 
 /** A clock that all threads share. */
 export function monotonicMs(): number {
-  return Number(process.hrtime.bigint() / 1_000_000n);
+  return Number(steadyNs() / 1_000_000n);
 }
 
 export class Lease {

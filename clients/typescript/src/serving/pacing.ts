@@ -1,5 +1,6 @@
 /** Keeps renewals from queueing behind data, in the socket's buffers or in those of a proxy. */
 
+import { steadyMs } from "../real-time.js";
 import { PREFIX_BYTES, frameHead } from "../worker/transport/connection.js";
 
 const PART_BYTES = 64 << 10;
@@ -46,7 +47,7 @@ export class Pacer {
 
   /** Applies the answer to a renewal. */
   confirm(position: number): void {
-    const atMs = performance.now();
+    const atMs = steadyMs();
     this.#confirmations.push({ atMs, position });
     const outdated = this.#confirmations.findIndex((it) => it.atMs >= atMs - WINDOW_MS);
     this.#confirmedEarlier = this.#confirmations.splice(0, outdated).pop()?.position ?? this.#confirmedEarlier;

@@ -11,6 +11,7 @@ import type { Settings } from "../client/settings.js";
 import { after } from "../durations.js";
 import { journalEdition } from "../editions.js";
 import { Forbidden, InvalidRequest, Unauthenticated, Unavailable } from "../errors.js";
+import { steadyMs } from "../real-time.js";
 import { containRejections } from "../worker/rejections.js";
 import type { Environment } from "../worker/steps/environment.js";
 import { Answer } from "../worker/transport/answer.js";
@@ -82,7 +83,7 @@ export class Service {
 
   async stop(graceMs: number): Promise<void> {
     this.#attempts.isDraining = true;
-    this.#stopAtMs = performance.now() + graceMs;
+    this.#stopAtMs = steadyMs() + graceMs;
     for (const { attachment } of this.#agents.values()) if (attachment !== undefined) this.#drain(attachment);
     while (this.#drains.size > 0 || this.#needsAgent) await Promise.race([...this.#drains, this.#pause(DRAIN_INTERVAL_MS)]);
     this.#stopped.abort();
@@ -108,11 +109,11 @@ export class Service {
 
   /** During a shutdown, the worker connects only to hand over the attempts of a lost connection. */
   get #needsAgent(): boolean {
-    return !this.#attempts.isDraining || (performance.now() < this.#stopAtMs && this.#attempts.awaitsAgent);
+    return !this.#attempts.isDraining || (steadyMs() < this.#stopAtMs && this.#attempts.awaitsAgent);
   }
 
   #drain(attachment: Attachment): void {
-    const graceMs = Math.max(0, Math.round(this.#stopAtMs - performance.now()));
+    const graceMs = Math.max(0, Math.round(this.#stopAtMs - steadyMs()));
     const drain: Promise<unknown> = attachment.drain(graceMs).then(() => this.#drains.delete(drain));
     this.#drains.add(drain);
   }
@@ -153,9 +154,9 @@ export class Service {
   async #serve(agent: Agent): Promise<void> {
     this.#agents.set(agent.name, agent);
     for (let failures = 0; !this.#isStopped && this.#addresses.has(agent.name); failures += 1) {
-      const startedMs = performance.now();
+      const startedMs = steadyMs();
       const { code, message } = await this.#connect(agent);
-      if (performance.now() - startedMs > MAX_BACKOFF_MS) failures = 0;
+      if (steadyMs() - startedMs > MAX_BACKOFF_MS) failures = 0;
       this.#report(`has no connection to agent \`${agent.name}\`: ${message}`);
       const Refusal = REFUSALS.get(code);
       if (Refusal !== undefined) this.#ready.reject(new Refusal(message));

@@ -6,7 +6,7 @@ import { sourceFile } from "./files.js";
 import { shortDigest, tokensOf, wordsOf } from "./text.js";
 
 const SDK_DIRECTORY = dirname(__dirname) + sep;
-const STACK_FRAMES = 16;
+const STACK_FRAMES = 17;
 const REMEMBERED_SITES = 4096;
 const KEYWORDS = new Set(["async", "await", "const", "function", "let", "return", "var"]);
 
@@ -21,7 +21,7 @@ export interface Site {
   readonly words: string;
 }
 
-interface Frame extends NodeJS.CallSite {
+export interface Frame extends NodeJS.CallSite {
   isAsync(): boolean;
   getPosition(): number;
   getEnclosingLineNumber(): number;
@@ -52,15 +52,20 @@ export function overlaps(one: string, other: string): boolean {
   return one.startsWith(other) || other.startsWith(one);
 }
 
-function ownFrames(): Frame[] {
+/** The innermost frames of the running code. */
+export function stackFrames(): Frame[] {
   const { prepareStackTrace, stackTraceLimit } = Error;
   // Unformatted frames need no source map, which makes this about ten times as fast.
   Error.prepareStackTrace = (_error, frames) => frames;
   Error.stackTraceLimit = STACK_FRAMES;
   const frames = new Error().stack as unknown as Frame[];
   Object.assign(Error, { prepareStackTrace, stackTraceLimit });
+  return frames;
+}
+
+function ownFrames(): Frame[] {
   const own: Frame[] = [];
-  for (const frame of frames) {
+  for (const frame of stackFrames()) {
     const file = frame.getFileName() ?? "";
     const isForeign = file.includes(SDK_DIRECTORY) || file.startsWith("node:") || frame.isAsync();
     if (isForeign && own.length > 0) break;

@@ -2,6 +2,8 @@
 
 import { createHash } from "node:crypto";
 
+import { originals } from "../real-time.js";
+
 const TOKEN = /\/\/.*|\/\*[^]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|`(?:\\[^]|[^`\\])*`|[\p{ID_Continue}$]+|=>|\.\.\.|\S/gu;
 const NAME = /^[\p{ID_Start}_$]/u;
 const REMEMBERED_FUNCTIONS = 4096;
@@ -35,7 +37,7 @@ export function wordsOf(tokens: readonly string[]): string[] {
 }
 
 export function textOf(fn: object): string {
-  return Function.prototype.toString.call(fn);
+  return Function.prototype.toString.call(originals.get(fn) ?? fn);
 }
 
 /** Tells functions apart by their words. */

@@ -3,6 +3,7 @@
 import type { App } from "../app.js";
 import { NO_VALUE, type Payload } from "../codecs/envelope.js";
 import { Instance } from "./instance.js";
+import "./interception.js";
 import type { Environment } from "./steps/environment.js";
 import { directLate } from "./steps/late.js";
 import { whenBlocked } from "./transport/answer.js";

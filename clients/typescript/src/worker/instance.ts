@@ -22,7 +22,9 @@ import { Memos } from "./matching/memos.js";
 import { Patches } from "./matching/patches.js";
 import { Setup } from "./matching/setup.js";
 import { Signatures } from "./matching/signatures.js";
+import { Chance } from "./replay/chance.js";
 import { Cleanups } from "./replay/cleanups.js";
+import { Clock } from "./replay/clock.js";
 import { Cursor } from "./replay/cursor.js";
 import { Gate } from "./replay/gate.js";
 import { Lineage } from "./replay/lineage.js";
@@ -38,7 +40,7 @@ import { Forecast } from "./steps/forecast.js";
 import { settlingStep } from "./steps/ledger.js";
 import { Observation } from "./steps/observation.js";
 import type { StepPlan } from "./steps/plan.js";
-import { scope } from "./steps/scope.js";
+import { type Sources, scope } from "./steps/scope.js";
 import { Step } from "./steps/step.js";
 import { Answer, type Pending, whenBlocked } from "./transport/answer.js";
 import type { Adopted, FromWorker, Start, ToWorker } from "./transport/frames.js";
@@ -91,6 +93,7 @@ export class Instance implements Caller {
   /** Ends the role, as if its function had thrown. */
   readonly #interruption = new Answer<never>();
   #wake: (() => void) | undefined;
+  #sources: Sources | undefined;
 
   constructor(
     private readonly host: Host,
@@ -129,6 +132,19 @@ export class Instance implements Caller {
     this.activity = new Activity(onActivity, () => this.#notify(), onStragglers);
     this.compensations = new Compensations(this.app.compensations);
     this.checkpoints = new Checkpoints(this, role, () => this.#isQuiet());
+  }
+
+  get sources(): Sources | undefined {
+    const { start, progress, memos } = this;
+    if (this.context === undefined || this.gate.isClosed || !memos.isSupported || start.ledger?.nondeterministic) return undefined;
+    if (this.#sources !== undefined) return this.#sources;
+    const clock = new Clock(progress, memos, this.environment.mock !== undefined || start.replica !== undefined);
+    return (this.#sources = {
+      clock,
+      chance: new Chance(progress, memos, this.lineage),
+      replayLagMs: () => (progress.isLive ? 0 : clock.lagMs),
+      hasPendingCalls: () => this.#answers().length > 0,
+    });
   }
 
   /** Whether it waits for a call or a step, and not only for something outside the session. */

@@ -190,6 +190,7 @@ export class Checkpoints {
   /** Encodes a checkpoint, and returns the function that sends it. */
   #prepare(state: unknown, dispatching: Dispatching | undefined, stopped: true | undefined): () => void {
     const { start, link, progress, waits, patches, setup } = this.instance;
+    if (progress.sources.clock !== undefined) this.instance.sources?.clock.noteCheckpoint();
     const compensations = this.instance.compensations.save();
     const saved: Checkpoint = { state, position: progress.save(dispatching), compensations, nowMs: progress.nowMs };
     saved.patches = patches.save();

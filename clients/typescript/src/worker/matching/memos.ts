@@ -20,6 +20,11 @@ export class Memos {
     return this.#values.get(key);
   }
 
+  /** The number of those whose keys have a prefix. */
+  count(prefix: string): number {
+    return [...this.#values.keys()].filter((key) => key.startsWith(prefix)).length;
+  }
+
   /** Stores a fact until the role's next checkpoint. The first value of a key wins. */
   put(key: string, value: string): void {
     if (this.isSupported && !this.#values.has(key)) this.link.write({ type: "memo", key, value });

@@ -8,6 +8,7 @@
 
 import { overlaps } from "../../source/sites.js";
 import { type Landmark, Landmarks } from "../matching/landmarks.js";
+import { Prelude, type SiteValues } from "./prelude.js";
 
 const REMEMBERED_DRAWS = 1024;
 /** Finding a call site takes microseconds, so only so many draws of each round are looked at. */
@@ -21,6 +22,9 @@ export interface Prologue {
   sites: Map<string, number[]>;
   /** The last time that each call site read. That of a site in the loop is removed. */
   times?: Map<string, number>;
+  values?: SiteValues;
+  /** For the number of a UUID, the batches of draws from the standard library before it. */
+  batches?: Map<number, number>;
   /** Describes the sites. A checkpoint of release 0.4 or earlier knows them only by position. */
   landmarks?: Map<string, Landmark>;
 }
@@ -31,6 +35,7 @@ export class Draws {
   /** Counts the changes of the prologue after the first round. */
   exclusions = 0;
   readonly landmarks = new Landmarks();
+  readonly prelude = new Prelude(this.landmarks, () => (this.exclusions += 1));
   #readings = 0;
   #prologue: Prologue = { draws: 0, sites: new Map() };
   #isFirstRound = true;
@@ -40,13 +45,14 @@ export class Draws {
 
   /** Undefined before the role's own first checkpoint. */
   get prologue(): Prologue | undefined {
-    return this.#isFirstRound ? undefined : { ...this.#prologue, landmarks: this.landmarks.known };
+    const { values } = this.prelude;
+    return this.#isFirstRound ? undefined : { ...this.#prologue, values: values.size > 0 ? values : undefined, landmarks: this.landmarks.known };
   }
 
   /** Whether a restored role may repeat some values. */
   get hasPrologue(): boolean {
     const { prologue } = this;
-    return prologue !== undefined && (prologue.draws > 0 || Boolean(prologue.times?.size));
+    return prologue !== undefined && (prologue.draws > 0 || Boolean(prologue.times?.size) || prologue.values !== undefined);
   }
 
   /** @param loopComesFirst Unknown call sites, as after an upgrade, then repeat the prologue's numbers in order. */
@@ -54,6 +60,7 @@ export class Draws {
     this.last = last;
     if (prologue === undefined) return;
     this.#prologue = prologue;
+    this.prelude.restore(prologue.values);
     this.landmarks.known = prologue.landmarks ?? new Map();
     this.#isFirstRound = false;
     this.#repeating = { last: 0, limit: loopComesFirst ? prologue.draws : 0, used: new Map() };
@@ -62,6 +69,7 @@ export class Draws {
   /** The role has made a call or reached a checkpoint, so it has left the code that it repeats. */
   catchUp(): void {
     this.#repeating = undefined;
+    this.prelude.catchUp();
   }
 
   /** Notes the role's own checkpoint. Returns false if it is too early to tell the prologue from the loop. */
@@ -69,6 +77,7 @@ export class Draws {
     const isUndecided = this.#isFirstRound && this.last > 0;
     if (this.#isFirstRound) this.#prologue.draws = this.last;
     this.#isFirstRound = false;
+    this.prelude.endRound();
     this.landmarks.isEarly = false;
     this.#examined = this.#readings = 0;
     return !isUndecided;
@@ -92,6 +101,13 @@ export class Draws {
       }
     }
     return this.last;
+  }
+
+  /** The number under which the agent knows a UUID. It also counts the batches of draws from the standard library. */
+  reportedNumber(number: number, batches: number): number {
+    if (this.#repeating !== undefined && number <= this.#prologue.draws) return number + (this.#prologue.batches?.get(number) ?? 0);
+    if (this.#isFirstRound && batches > 0 && number <= REMEMBERED_DRAWS) (this.#prologue.batches ??= new Map()).set(number, batches);
+    return number + batches;
   }
 
   /** Returns `nowMs`, or the earlier time if a restored role repeats a line before its loop. */

@@ -42,6 +42,22 @@ export interface Dispatching {
   label?: string;
 }
 
+/** The text from which draws derive, and the counts of those so far. */
+export interface Stream {
+  place: string;
+  renewal: string;
+  numbers: number;
+  uuids: number;
+}
+
+/** The state of the role's clocks and of its draws from the standard library. */
+interface SourceState {
+  clock?: { at: number; counts: Record<string, number>; last: Record<string, number>; records: number };
+  stream?: Stream;
+  /** The batches of those draws. The agent numbers them together with the UUIDs. */
+  batches?: number;
+}
+
 /** What a checkpoint keeps of the counters. */
 export interface Position {
   /** The number of the round. */
@@ -60,6 +76,7 @@ export interface Position {
   crashed?: Map<string, number>;
   /** Set in a checkpoint that `ctx.dispatch` has saved, and until it has resumed from that. */
   dispatching?: Dispatching;
+  sources?: SourceState;
 }
 
 type Owner = Pick<Start, "seed" | "role">;
@@ -73,6 +90,7 @@ export class Progress {
   /** The calls of `ctx.checkpoint`. */
   passes = 0;
   readonly draws = new Draws();
+  sources: SourceState = {};
   readonly #occurrences = new Map<string, number>();
   /** The draws at the role's own last `ctx.checkpoint`. */
   #loopDraws = 0;
@@ -92,6 +110,11 @@ export class Progress {
     return this.#nowMs;
   }
 
+  /** Whether the role has repeated all that is recorded, or has had a new answer. */
+  get isLive(): boolean {
+    return !this.backlog.isReplayed || !this.backlog.isOutstanding(this.position.checkpointCalls);
+  }
+
   advanceClock(nowMs: number): void {
     this.#nowMs = Math.max(this.#nowMs, nowMs);
   }
@@ -100,6 +123,7 @@ export class Progress {
     const { draws, passes, loopComesFirst } = saved;
     const prologue = passes === undefined ? { draws, sites: new Map() } : saved.prologue;
     this.position = saved;
+    this.#restoreSources();
     this.#nowMs = Math.min(this.#nowMs, nowMs);
     this.passes = passes ?? saved.checkpointCalls;
     this.#loopDraws = draws;
@@ -129,7 +153,8 @@ export class Progress {
   /** Returns what a checkpoint keeps. */
   save(dispatching: Dispatching | undefined): Position {
     const draws = { draws: this.#loopDraws, lastUuid: this.uuids.last, prologue: this.draws.prologue };
-    return { ...this.position, passes: this.passes, ...draws, dispatching };
+    const sources = Object.keys(this.sources).length > 0 ? { sources: this.sources } : {};
+    return { ...this.position, passes: this.passes, ...draws, dispatching, ...sources };
   }
 
   /** Returns the position of the `ctx.dispatch` that saved the restored checkpoint, once. */
@@ -138,6 +163,7 @@ export class Progress {
     this.position.dispatching = undefined;
     if (dispatching === undefined) return undefined;
     this.draws.last = dispatching.draws ?? this.#loopDraws;
+    this.#restoreSources();
     this.#catchUp();
     return dispatching;
   }
@@ -145,7 +171,9 @@ export class Progress {
   /** Notes the count of the runtime's branches. The steps of a hidden round stay done, and may have used UUIDs. */
   noteTaken(taken: number): void {
     this.position.taken = taken;
-    if (this.start.stable_keys === true) this.draws.last = Math.max(this.draws.last, taken * 2 ** 32);
+    if (this.start.stable_keys !== true || this.draws.last >= taken * 2 ** 32) return;
+    this.draws.last = taken * 2 ** 32;
+    delete this.sources.batches;
   }
 
   /** Notes a call that the agent records. */
@@ -160,7 +188,10 @@ export class Progress {
    */
   passCheckpoint(isInDispatch: boolean): boolean | undefined {
     this.uuids.passCheckpoint(this.calls);
-    if (this.#isCatchingUp) return this.#catchUp();
+    if (this.#isCatchingUp) {
+      this.#restoreSources();
+      return this.#catchUp();
+    }
     const isFirst = this.position.checkpointCalls === 0;
     if (isFirst) this.position.loopComesFirst = this.calls === 0;
     this.passes += 1;
@@ -175,7 +206,18 @@ export class Progress {
   }
 
   random(): number {
-    return Number(this.#digest(this.#draw("random")).readBigUInt64BE() >> 11n) / 2 ** 53;
+    return this.deriveFraction(this.#draw("random"));
+  }
+
+  /** Reports a batch of draws from the standard library, and returns the suffix that renews them. */
+  numberDraws(): string {
+    this.sources.batches = (this.sources.batches ?? 0) + 1;
+    return this.uuids.draw(this.draws.last + this.sources.batches, this.calls);
+  }
+
+  /** Returns a number from 0 up to 1 that depends only on the session, the role and `purpose`. */
+  deriveFraction(purpose: string): number {
+    return Number(this.#digest(purpose).readBigUInt64BE() >> 11n) / 2 ** 53;
   }
 
   uuid(): string {
@@ -198,6 +240,10 @@ export class Progress {
     return bytes.toString("hex", 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   }
 
+  #restoreSources(): void {
+    this.sources = structuredClone(this.position.sources ?? {});
+  }
+
   #catchUp(): undefined {
     this.#isCatchingUp = false;
     return void this.draws.catchUp();
@@ -205,7 +251,8 @@ export class Progress {
 
   #draw(kind: string): string {
     const number = this.draws.next(kind);
-    return `draw/${number}${kind === "uuid" ? this.uuids.draw(number, this.calls) : ""}`;
+    if (kind !== "uuid") return `draw/${number}`;
+    return `draw/${number}${this.uuids.draw(this.draws.reportedNumber(number, this.sources.batches ?? 0), this.calls)}`;
   }
 
   #digest(purpose: string, { seed, role }: Owner = this.start): Buffer {

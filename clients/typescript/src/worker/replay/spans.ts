@@ -6,6 +6,7 @@
  */
 
 import { maskSecrets } from "../../describe.js";
+import { unixMs } from "../../real-time.js";
 import { type Api, type Span, type SpanContext, type SpanOptions, type TraceHeaders, traceHeaders } from "../../tracing.js";
 import { ANSWERS, type Outcome, type Start } from "../transport/frames.js";
 
@@ -45,7 +46,7 @@ export class RoleSpans {
     const [, traceId = "", spanId = "", flags = "0"] = trace?.traceparent?.split("-") ?? [];
     const traceState = trace?.tracestate ? api.createTraceState(trace.tracestate) : undefined;
     this.#origin = this.#anchor = { traceId, spanId, traceFlags: parseInt(flags, 16), isRemote: true, traceState };
-    this.#sinceMs = trace?.traceparent === undefined ? Date.now() : trace.started;
+    this.#sinceMs = trace?.traceparent === undefined ? unixMs() : trace.started;
     this.#recordedAnswers = trace?.replayed ?? 0;
     this.#isReplaying = incarnation > 1 || recovery !== undefined;
     this.#isFurtherCopy = Boolean(replica);
@@ -102,7 +103,7 @@ export class RoleSpans {
   }
 
   get #isLong(): boolean {
-    return this.#answers >= TRACE_ANSWERS || Date.now() - this.#sinceMs >= TRACE_MS;
+    return this.#answers >= TRACE_ANSWERS || unixMs() - this.#sinceMs >= TRACE_MS;
   }
 
   #parent(): Span {
@@ -123,7 +124,7 @@ export class RoleSpans {
     if (this.#isLong) {
       const earlier = [...new Set([this.#origin, this.#anchor])].filter((it) => api.isSpanContextValid(it));
       options.links = earlier.map((context) => ({ context }));
-      [parent, this.#sinceMs, this.#answers] = [api.ROOT_CONTEXT, Date.now(), 0];
+      [parent, this.#sinceMs, this.#answers] = [api.ROOT_CONTEXT, unixMs(), 0];
     }
     const span = api.trace.getTracer("rekindle").startSpan(`${verb} ${this.start.role}`, options, parent);
     span.end();

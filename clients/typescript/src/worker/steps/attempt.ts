@@ -13,6 +13,7 @@ import { summary, traceback } from "../../describe.js";
 import { after } from "../../durations.js";
 import { CancelledError, NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLarge } from "../../errors.js";
 import { StepTimeout, TerminalError } from "../../errors.js";
+import { steadyMs } from "../../real-time.js";
 import { ON_REQUEST, RetryAfter } from "../../retry.js";
 import type { Recorder } from "../replay/recorder.js";
 import type { AttemptSpan, RoleSpans } from "../replay/spans.js";
@@ -104,7 +105,7 @@ export class RunningAttempt implements Running {
 
   get remainingMs(): number | undefined {
     if (this.#isUndoing || this.#firstDeadline === Infinity) return undefined;
-    return Math.max(0, Math.floor(this.#firstDeadline - performance.now()));
+    return Math.max(0, Math.floor(this.#firstDeadline - steadyMs()));
   }
 
   get pulse(): Pulse {
@@ -128,15 +129,15 @@ export class RunningAttempt implements Running {
       this.#finish(() => this.#complete(this.#miss("interrupted"), NO_VALUE, summary(unknownError(plan))));
       return this.#free();
     }
-    const deadline = performance.now() + (plan.timeoutMs ?? Infinity);
-    this.#firstDeadline = Math.min(deadline, performance.now() + (this.identity.remaining_ms ?? Infinity));
+    const deadline = steadyMs() + (plan.timeoutMs ?? Infinity);
+    this.#firstDeadline = Math.min(deadline, steadyMs() + (this.identity.remaining_ms ?? Infinity));
     if (plan.timeoutMs !== undefined) this.#timers.push(after(plan.timeoutMs, () => this.#timeOut()));
     if (plan.heartbeatTimeoutMs !== undefined) this.#watchPulse(plan.heartbeatTimeoutMs);
     const noteEnd = instance.activity.execute(this);
     const ending = caller
       .runInAsyncScope(() => scope.run({ instance, attempt: this }, () => this.#observe()))
       // The timer cannot fire while the function blocks the event loop.
-      .finally(() => performance.now() > deadline && this.#timeOut())
+      .finally(() => steadyMs() > deadline && this.#timeOut())
       .then(
         (value) => this.#succeeded(value),
         (error: unknown) => this.#rejected(error),
@@ -277,8 +278,8 @@ export class RunningAttempt implements Running {
   }
 
   #watchPulse(limitMs: number): void {
-    this.#clearSilence = after(Math.max(0, this.pulse.lastBeat + limitMs - performance.now()), () => {
-      if (performance.now() < this.pulse.lastBeat + limitMs) this.#watchPulse(limitMs);
+    this.#clearSilence = after(Math.max(0, this.pulse.lastBeat + limitMs - steadyMs()), () => {
+      if (steadyMs() < this.pulse.lastBeat + limitMs) this.#watchPulse(limitMs);
       else this.#timeOut(new StepTimeout(`step \`${this.plan.name}\` sent no heartbeat for ${limitMs} ms`));
     });
   }

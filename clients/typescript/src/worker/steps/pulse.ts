@@ -1,10 +1,11 @@
 import { after } from "../../durations.js";
+import { steadyMs } from "../../real-time.js";
 
 const INTERVAL_MS = 100;
 
 /** The heartbeats of an attempt. It sends at most one per interval. */
 export class Pulse {
-  lastBeat = performance.now();
+  lastBeat = steadyMs();
   #clearTimer: (() => void) | undefined;
 
   constructor(
@@ -14,7 +15,7 @@ export class Pulse {
 
   /** Without `progress`, the last one stays. */
   beat(progress: string | undefined): void {
-    this.lastBeat = performance.now();
+    this.lastBeat = steadyMs();
     if (progress === undefined || progress === this.progress) return;
     this.progress = progress;
     this.#clearTimer ??= after(INTERVAL_MS, () => this.flush());

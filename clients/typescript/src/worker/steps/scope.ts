@@ -2,15 +2,28 @@ import { AsyncLocalStorage } from "node:async_hooks";
 
 import type { Context } from "../../context.js";
 import type { Current } from "../../hooks.js";
+import type { Chance } from "../replay/chance.js";
+import type { Clock } from "../replay/clock.js";
 import type { Link } from "../transport/link.js";
 import type { Running } from "./activity.js";
 import type { Environment } from "./environment.js";
+
+/** What stands in for the standard library's clocks and generators in a role. */
+export interface Sources {
+  readonly clock: Clock;
+  readonly chance: Chance;
+  /** How far the latest reading of a replay was behind the real time. */
+  replayLagMs(): number;
+  hasPendingCalls(): boolean;
+}
 
 /** What the code of a role or a step can reach without a `ctx`. */
 export interface Ambient {
   readonly link: Link;
   readonly context: Context | undefined;
   readonly environment: Environment;
+  /** Set while the function of a role runs that has to get the same values in each replay. */
+  readonly sources: Sources | undefined;
   describe(attempt?: Running): Current;
   /** Ends the role, as if its function had thrown. */
   interrupt(error: unknown): void;

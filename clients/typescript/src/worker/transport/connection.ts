@@ -3,6 +3,7 @@
 import type { Readable } from "node:stream";
 
 import { NO_VALUE } from "../../codecs/envelope.js";
+import { steadyMs } from "../../real-time.js";
 import { whenBlocked } from "./answer.js";
 import type { FromWorker, Receive, ToWorker, Write } from "./frames.js";
 
@@ -48,7 +49,7 @@ export function frameWriter<Header extends object = FromWorker>(socket: { write(
   };
   return (instance, header, { contentType, body } = NO_VALUE) => {
     if (batch.length === 0) {
-      deadline = performance.now() + MAX_BATCH_MS;
+      deadline = steadyMs() + MAX_BATCH_MS;
       whenBlocked(flush);
     }
     batch.push(frameHead(instance, contentType === "" ? header : { ...header, content_type: contentType }, body.length));
@@ -58,7 +59,7 @@ export function frameWriter<Header extends object = FromWorker>(socket: { write(
       return;
     }
     batch.push(body);
-    if (performance.now() > deadline) flush();
+    if (steadyMs() > deadline) flush();
   };
 }
 

@@ -4,6 +4,9 @@ import type { Payload } from "../../codecs/envelope.js";
 import type { Restart } from "../../replication.js";
 import type { TraceHeaders } from "../../tracing.js";
 
+/** Begins the key of a memo with a reading of a clock. */
+export const CLOCK_MEMO = "clock/";
+
 /** The frames that the journal records. */
 export const ANSWERS = new Set(["message", "result", "fired", "child", "signal"]);
 

@@ -1,6 +1,6 @@
 import type { Payload } from "../../codecs/envelope.js";
 import { whenBlocked } from "./answer.js";
-import type { FromWorker, Write } from "./frames.js";
+import { CLOCK_MEMO, type FromWorker, type Write } from "./frames.js";
 import { Holdback } from "./holdback.js";
 
 const LOG_CHARACTERS = 16_000;
@@ -21,7 +21,8 @@ export class Link {
 
   /** Sends a frame, unless the agent has given up on the instance. */
   write(header: FromWorker, payload?: Payload): void {
-    if (header.type !== "log" && header.type !== "drawn" && !(header.type === "memo" && header.lasting)) this.#sendCheckpoint();
+    const mayOvertake = header.type === "memo" && (header.lasting === true || header.key.startsWith(CLOCK_MEMO));
+    if (header.type !== "log" && header.type !== "drawn" && !mayOvertake) this.#sendCheckpoint();
     if (this.#isOpen) this.holdback.write(header, payload);
   }
 

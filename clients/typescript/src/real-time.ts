@@ -1,0 +1,8 @@
+/** The real clocks, for the SDK's own readings. In a role, the global ones give the role's time. */
+
+export const unixMs = Date.now.bind(Date);
+export const steadyMs = performance.now.bind(performance);
+export const steadyNs = process.hrtime.bigint.bind(process.hrtime);
+
+/** The function behind each replaced one. Its text identifies a step such as `ctx.step("now", Date.now)`. */
+export const originals = new WeakMap<object, object>();

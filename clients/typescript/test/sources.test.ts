@@ -1,0 +1,168 @@
+/** The clocks and random values of the standard library in a role. */
+
+import assert from "node:assert/strict";
+import { randomBytes, randomUUID, webcrypto } from "node:crypto";
+
+import type { RoleFunction, RoleOptions } from "../src/index.js";
+import { unixMs } from "../src/real-time.js";
+import { textOf } from "../src/source/text.js";
+import type { Start } from "../src/worker/transport/frames.js";
+import { Agent, type Frame, appOf, memosOf, only, resultOf } from "./agent.js";
+import { test } from "./limit.js";
+
+const HOUR_MS = 3_600_000;
+const SOURCES: Record<string, () => unknown> = {
+  "Date.now": () => Date.now(),
+  "new Date": () => new Date().getTime(),
+  "a subclass of Date": () => new (class extends Date {})().getTime(),
+  "performance.now": () => performance.now(),
+  "process.hrtime": () => [process.hrtime(), String(process.hrtime.bigint())],
+  "Math.random": () => Math.random(),
+  randomUUID: () => randomUUID(),
+  "webcrypto.randomUUID": () => webcrypto.randomUUID(),
+};
+
+/** Each `play` is an instance that repeats the timers of the earlier ones. The logical time is an hour old. */
+class Session {
+  memos: Record<string, string> = {};
+  readonly checkpoints: { answers: number; frame: Frame }[] = [];
+  readonly drawn: number[] = [];
+  readonly began = unixMs() - HOUR_MS;
+  #answers = 0;
+
+  constructor(
+    private readonly run: RoleFunction,
+    private readonly options?: RoleOptions,
+  ) {}
+
+  async play(checkpoint?: number, ledger: Partial<Start["ledger"]> = {}): Promise<unknown> {
+    const agent = new Agent(appOf(this.run, this.options));
+    const restored = this.checkpoints[checkpoint ?? -1];
+    let answers = restored?.answers ?? 0;
+    if (restored !== undefined) await agent.send({ type: "restore", payload: restored.frame.payload });
+    const recorded = this.#answers > 0 ? { answers: this.#answers - answers, peer: "", sends: 0, outputs: 0, keys: [] } : undefined;
+    const matching = { memos: this.memos, recorded };
+    let frames = await agent.start({ now: this.began + answers, ledger: { ...ledger, matching } as Start["ledger"] });
+    for (;;) {
+      this.memos = { ...memosOf(frames), ...this.memos };
+      for (const frame of frames) {
+        if (frame.type === "checkpoint") this.checkpoints.push({ answers, frame });
+        if (frame.type === "drawn") this.drawn.push(frame.number);
+      }
+      if (!frames.some(({ type }) => type === "sleep")) return resultOf(frames);
+      this.#answers = Math.max(this.#answers, (answers += 1));
+      frames = await agent.send({ type: "fired", request: only(frames, "sleep").request, now: this.began + answers });
+    }
+  }
+}
+
+function waitRealMs(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}
+
+for (const [name, read] of Object.entries(SOURCES)) {
+  test(`a replay gets the values of the first run from ${name}`, async () => {
+    const session = new Session(async (ctx) => {
+      const before = read();
+      await ctx.sleep(1);
+      waitRealMs(3);
+      const after = read();
+      await ctx.sleep(1);
+      return [before, after];
+    });
+    const first = (await session.play()) as unknown[];
+    assert.notDeepEqual(first[0], first[1]);
+    assert.deepEqual(await session.play(), first);
+  });
+}
+
+test("the first run gets the real time, and a journal without records the logical time", async () => {
+  const earliest = unixMs();
+  const session = new Session(async (ctx) => {
+    const now = Date.now();
+    await ctx.sleep(1);
+    return now;
+  });
+  assert.ok(((await session.play()) as number) >= earliest);
+  session.memos = {};
+  assert.equal(await session.play(), session.began);
+});
+
+test("many readings take few records, and repeat", async () => {
+  const session = new Session(async (ctx) => {
+    const readings = Array.from({ length: 3000 }, () => performance.now());
+    await ctx.sleep(1);
+    return readings;
+  });
+  const first = await session.play();
+  assert.ok(Object.keys(session.memos).length < 1000);
+  assert.deepEqual(await session.play(), first);
+});
+
+for (const shape of ["head", "tail"]) {
+  test(`a role that is restored at the ${shape} of its loop repeats its values`, async () => {
+    const run: RoleFunction = async (ctx) => {
+      const early = [Date.now(), performance.now(), randomUUID(), ctx.uuid(), [1, 2].map(() => Math.random())];
+      const seen = (ctx.restored as unknown[] | undefined) ?? [];
+      while (seen.length < 4) {
+        if (shape === "head") await ctx.checkpoint(seen);
+        const drawn = [performance.now(), ctx.uuid(), randomUUID(), Date.now(), Math.random()];
+        await ctx.sleep(1);
+        seen.push([drawn, performance.now(), randomUUID()]);
+        if (shape === "tail") await ctx.checkpoint(seen);
+      }
+      await ctx.sleep(1);
+      return [early, seen];
+    };
+    const session = new Session(run, { checkpointEvery: 1 });
+    const first = await session.play();
+    const { length } = session.checkpoints;
+    assert.ok(length >= 3);
+    for (let checkpoint = 0; checkpoint < length; checkpoint++) assert.deepEqual(await session.play(checkpoint), first);
+  });
+}
+
+test("a rollback renews the draws past its line, and draws leave the values of ctx.uuid alone", async () => {
+  let draws = true;
+  const session = new Session(async (ctx) => {
+    const before = [draws && randomUUID(), ctx.uuid()];
+    await ctx.sleep(1);
+    return [...before, draws && randomUUID(), draws && Math.random()];
+  });
+  const first = (await session.play()) as unknown[];
+  const renewed = (await session.play(undefined, { uuids: { renewals: [[session.drawn.at(-1) ?? 0, "2"]] } })) as unknown[];
+  assert.deepEqual(first.map((value, at) => value === renewed[at]), [true, true, false, false]);
+  draws = false;
+  assert.equal(((await session.play()) as unknown[])[1], first[1]);
+});
+
+test("steps, secrets and nondeterministic roles get the real sources", async () => {
+  const stepping = (): Promise<Frame[]> => {
+    const agent = new Agent(appOf((ctx) => ctx.step("draw", () => randomUUID())));
+    return agent.start({ ledger: { matching: {} } as Start["ledger"] }).then(() => agent.step(1));
+  };
+  assert.notEqual(resultOf(await stepping()), resultOf(await stepping()));
+  const secret = new Session(async () => randomBytes(16).toString("hex"));
+  assert.notEqual(await secret.play(), await secret.play());
+  const chosen = new Session(async () => randomUUID());
+  assert.notEqual(await chosen.play(undefined, { nondeterministic: true }), await chosen.play(undefined, { nondeterministic: true }));
+});
+
+test("a replay does not wait for the hour by which a shared limiter is ahead of it", async () => {
+  let nextSlot = 0;
+  let passed = (): void => undefined;
+  const run: RoleFunction = async (ctx) => {
+    while (nextSlot > Date.now()) await new Promise((resolve) => setTimeout(resolve, nextSlot - Date.now()));
+    passed();
+    await ctx.sleep(1);
+  };
+  nextSlot = unixMs();
+  const matching = { recorded: { answers: 1, peer: "", sends: 0, outputs: 0, keys: [] } };
+  const hasPassed = new Promise<void>((resolve) => (passed = resolve));
+  await new Agent(appOf(run)).start({ now: nextSlot - HOUR_MS, ledger: { matching } as Start["ledger"] });
+  await hasPassed;
+});
+
+test("a replaced function keeps the text that identifies it as a step", () => {
+  assert.equal(textOf(Date.now), "function now() { [native code] }");
+});
