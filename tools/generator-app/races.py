@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import json
+import os
+import random
+import secrets
 import time
 import uuid
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
@@ -25,7 +29,11 @@ class Failure(Exception):
 
 def _note(path: str, event: str, id: int, value: Any = None, instance: str = "") -> None:
     with open(path, "a") as file:
-        file.write(json.dumps([event, id, "", "", value, instance, time.time()], separators=(",", ":")) + "\n")
+        file.write(json.dumps([event, id, "", "", value, instance, 0], separators=(",", ":")) + "\n")
+
+
+def _read_sources() -> str:
+    return repr([time.time(), asyncio.get_running_loop().time(), datetime.now(), random.random(), uuid.uuid4()])
 
 
 def _has_noted(path: str, event: str, id: int) -> bool:
@@ -82,14 +90,14 @@ class Instance:
     """One run of the workflow's function."""
 
     def __init__(self, ctx: Context, path: str) -> None:
-        self._ctx, self._path, self._id = ctx, path, uuid.uuid4().hex[:8]
+        self._ctx, self._path, self._id = ctx, path, secrets.token_hex(4)
         self._tasks: list[asyncio.Task[None]] = []
 
     def note(self, event: str, id: int) -> None:
         """Notes nothing once the instance has been given up, which makes each call of `ctx` raise."""
         with contextlib.suppress(BaseException):
             _ = self._ctx.random
-            _note(self._path, event, id, instance=self._id)
+            _note(self._path, event, id, _read_sources() if event == "begin" else None, self._id)
 
     async def run_round(self, ops: list[Op]) -> None:
         """No task outlives an operation at the top."""
@@ -148,9 +156,9 @@ class Instance:
             case "budget":
                 await self._spend(op, seconds)
             case "stopwatch":
-                began = time.monotonic()
+                began = os.times().elapsed
                 await self._run_all(blocks[0])
-                if time.monotonic() - began < seconds:
+                if os.times().elapsed - began < seconds:
                     self.note("stray", id)
                     await self._run_all(blocks[1])
             case "guard":
@@ -214,9 +222,9 @@ class Instance:
             self.note("late", op["id"])
 
     async def _guard(self, op: Op, seconds: float) -> None:
-        """Reads the wall clock, but only to skip a timer that is due."""
+        """Reads the real wall clock, but only to skip a timer that is due."""
         due = self._ctx.now() + timedelta(seconds=seconds)
-        if due > datetime.now(timezone.utc):
+        if due > contextvars.Context().run(datetime.now, timezone.utc):
             waits = [self._ctx.sleep(due), *([self._ctx.signal(f"signal-{op['id']}")] if op["variant"] else [])]
             for loser in (await asyncio.wait(list(map(self._spawn, waits)), return_when=asyncio.FIRST_COMPLETED))[1]:
                 loser.cancel()

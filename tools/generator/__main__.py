@@ -37,12 +37,13 @@ from .oracle.sweeps import LOSSES, Sweep
 from .releases import comparison
 from .repairs.client import Repair
 from .replays.client import Replay
+from .replays.reader import Reader
 from .stops.client import TWIN, Comparison
 
 _PROGRESS_INTERVAL = 30
 _REPAIR_EVERY_SEEDS = 3
 
-Prepare = Callable[[rekindle.AsyncClient, int, Path], Run | Trial | Sweep | Comparison | Replay | Repair]
+Prepare = Callable[[rekindle.AsyncClient, int, Path], Run | Trial | Sweep | Comparison | Replay | Reader | Repair]
 """Makes the run of a seed, given the file for its events."""
 
 
@@ -56,7 +57,7 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--concurrency", type=int, help="what runs at once (default: 400 programs, 200 in a comparison, 100 with --stops or --replays, 20 with --repairs, 10 sweeps or 2 batches)")
     parser.add_argument("--oracle", action="store_true", help="run the plans of the transparency oracle instead")
     parser.add_argument("--stops", action="store_true", help="compare stopped workflows with plain asyncio instead")
-    parser.add_argument("--replays", action="store_true", help="compare each replay of racing Python workflows with their first run instead")
+    parser.add_argument("--replays", action="store_true", help="compare each replay of a workflow with its first run instead")
     parser.add_argument("--repairs", action="store_true", help="compare repaired sessions with a plain run of the corrected program instead")
     parser.add_argument("--every-point", action="store_true", help="kill the agent at each point of pipelined plans")
     parser.add_argument("--every-pair", action="store_true", help="fail unless each feature of plans has met each fault")
@@ -86,8 +87,8 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
             parser.error("--stops excludes the other modes and --attached")
         options.concurrency = options.concurrency or 100
     if options.replays:
-        if options.stops or options.oracle or options.edits or options.record or options.compare or options.attached or options.language != "python":
-            parser.error("--replays needs --language python, and excludes the other modes and --attached")
+        if options.stops or options.oracle or options.edits or options.record or options.compare or options.attached or options.language == "rust":
+            parser.error("--replays needs --language python or typescript, and excludes the other modes and --attached")
         options.concurrency = options.concurrency or 100
     if options.repairs:
         if options.replays or options.stops or options.oracle or options.edits or options.record or options.compare or options.attached:
@@ -216,8 +217,15 @@ def _run_stops(options: argparse.Namespace, binary: Path, app: Path, directory: 
 def _run_replays(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
     logging.getLogger("rekindle").setLevel(logging.ERROR)
     warnings.filterwarnings("ignore", ".* has orphaned steps")
-    with interpreters.serve_killable(binary, app.with_name("races.py"), directory, options.python_sdk.absolute(), 1, None) as (cluster, _):
-        return asyncio.run(_search(options, cluster.endpoints, Killer(directory, max_wait=10), Replay))
+    has_races = options.language == "python"
+
+    def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Replay | Reader:
+        return (Replay if has_races and seed % 2 else Reader)(client, seed, path)
+
+    with interpreters.serve_killable(binary, app.with_stem("readings"), directory, options.python_sdk.absolute(), 1, None) as (cluster, _):
+        if has_races:
+            cluster.deploy(app.with_stem("races"))
+        return asyncio.run(_search(options, cluster.endpoints, Killer(directory, max_wait=10), prepare))
 
 
 def _run_repairs(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:

@@ -20,7 +20,7 @@ def check(program: Op, events: list[Event], status: str, listed: Collection[str]
         return [*_replays(program, _runs(events[: stray.at]), is_cut=True), *_strays(program, events, stray, status)]
     runs = _runs(events)
     course = [mark for _, its in sorted(runs.items()) for mark in its[-1]]
-    violations = [*_replays(program, runs), *_approvals(program, events)]
+    violations = [*_replays(program, runs), *_readings(events), *_approvals(program, events)]
     if status != "completed":
         return [*violations, Violation("status", f"the session is {status}")]
     return [*violations, *_effects(program, events, course, listed)]
@@ -60,6 +60,18 @@ def _replays(program: Op, runs: dict[int, list[Course]], is_cut: bool = False) -
                 had, has = (f"{it[0]} of `{kinds[it[1]]}` {it[1]}" if it else "nothing" for it in difference)
                 yield Violation("replay", f"round {round} had {had} where its replay has {has}")
                 break
+
+
+def _readings(events: list[Event]) -> Iterator[Violation]:
+    """Each operation reads the clocks and generators when it begins. A crash takes back what follows it."""
+    first: dict[int, object] = {}
+    crashed = set()
+    for event in events:
+        if event.event == "crash":
+            crashed.add(event.process)
+        elif event.event == "begin" and event.process not in crashed and first.setdefault(event.id, event.value) != event.value:
+            yield Violation("reading", f"operation {event.id} has read {first[event.id]}, and then {event.value}")
+            return
 
 
 def _approvals(program: Op, events: list[Event]) -> Iterator[Violation]:

@@ -43,7 +43,7 @@ class Op:
 
 
 class Writer(Dice):
-    """Writes the rounds of a program. Each has a wait at its end, at which the session is evicted. The last may read a clock."""
+    """Writes the rounds of a program. Each has a wait at its end, at which the session is evicted. The last may read a clock that the SDK does not repeat."""
 
     def program(self) -> Op:
         """With `variant`, each round begins with a checkpoint."""

@@ -112,6 +112,7 @@ def test_a_repaired_session_ends_like_the_corrected_program(language, capsys):
     assert "finished without a pause" in summary and " paused" in summary
 
 
-def test_a_replay_takes_the_branch_of_its_first_run(capsys):
-    assert run("python", range(1, 41), "--replays") == 0
-    assert " replays" in capsys.readouterr().out
+@pytest.mark.parametrize("language", FAST_IN_PYTHON[:2])
+def test_a_replay_takes_the_branch_of_its_first_run(capsys, language):
+    assert run(language, range(1, 41), "--replays") == 0
+    assert " repeated readings" in capsys.readouterr().out
