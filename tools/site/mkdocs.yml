@@ -125,6 +125,7 @@ nav:
       - reference/trials.md
       - reference/python-sdk.md
       - reference/python-values.md
+      - reference/clocks.md
       - api/python.md
       - reference/typescript-sdk.md
       - api/typescript.md
