@@ -55,7 +55,7 @@ class Effect(NamedTuple):
 
     subject: str
     declaration: str
-    covers: tuple[type[BaseException], ...] = (OutcomeUnknown,)
+    covers: Callable[[BaseException], bool] = lambda error: isinstance(error, OutcomeUnknown)
 
 
 def check_options(options: object, owner: str, has_lookup: bool = True) -> Options:

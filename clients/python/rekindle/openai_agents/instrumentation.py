@@ -19,6 +19,7 @@ from openai.types.responses import ResponseTextDeltaEvent
 from ..ai import steps
 from ..codecs import exact
 from ..errors import OutcomeUnknown, PayloadError, StepTimeout, UsageError
+from ..worker.steps.misses import cause_of
 from ..worker.values.residents import closure
 from .protocol_tools import MessageTool, ProtocolTools
 from .settings import Settings
@@ -179,8 +180,11 @@ async def _invoke_tool(tool: FunctionTool, run: Settings, original: Function, co
             return str(result)
         return result
 
+    def may_have_acted(error: BaseException) -> bool:
+        return not has_sdk_timeout if isinstance(error, StepTimeout) else cause_of(error) == "unsure"
+
     # The SDK's answer to an exception asks the model to try again.
-    effect = _effect(f"tool `{name}`", name)._replace(covers=(OutcomeUnknown,) if has_sdk_timeout else (OutcomeUnknown, StepTimeout))
+    effect = _effect(f"tool `{name}`", name)._replace(covers=may_have_acted)
     try:
         return await steps.run(key, invoke, options, parse(arguments), context.context, recorder=usage, lookup=look_up, effect=effect)
     except OutcomeUnknown:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from ...errors import OutcomeUnknown, StepTimeout
+from ...errors import StepTimeout
 
 CONTENT_TYPE = "application/vnd.rekindle.held"
 
@@ -23,7 +23,8 @@ class Hold(NamedTuple):
     """Where the app sets its step options, with `OPTIONS` in their place."""
     supply: Callable[..., Awaitable[object]]
     """Takes an operator's value and the step's arguments, and returns the step's result."""
-    covers: tuple[type[BaseException], ...] = (OutcomeUnknown,)
+    covers: Callable[[BaseException], bool]
+    """Whether an attempt's error leaves it in doubt, and would lead to another call."""
 
     def reason(self, error: BaseException) -> str:
         """The agent adds the commands."""

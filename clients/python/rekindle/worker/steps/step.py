@@ -133,7 +133,7 @@ class Step:
         self._description = ""
         self._variables: readings.Digests = {}
         if call.compensation is not None:
-            if variables.may_capture(call.compensation) and (call.reading or call.run.reading) != "live":
+            if caller is None and variables.may_capture(call.compensation) and (call.reading or call.run.reading) != "live":
                 call.compensation = variables.with_passed(call.compensation, call.keywords)
             self._variables = readings.at_request(call.run, call.compensation, call.reading)
         call.has_small_arguments = leaves.are_small(call.arguments)

@@ -108,7 +108,8 @@ def with_passed(compensation: Compensation, keywords: Mapping[str, Any]) -> Comp
         return compensation
     given = dict[Any, Any](enumerate(compensation.arguments)) | dict(keywords)
     present = dict(closure(undecorated(compensation.function)))
-    return bind(compensation, {name: given[at] for name, at in passed if at in given and given[at] is not present.get(name)})
+    alike = {name: given[at] for name, at in passed if at in given and type(given[at]) is type(present.get(name))}
+    return bind(compensation, {name: value for name, value in alike.items() if value is not present.get(name)})
 
 
 def with_used(compensation: Compensation) -> Compensation:
@@ -120,8 +121,11 @@ def with_used(compensation: Compensation) -> Compensation:
 
 def with_result(compensation: Compensation) -> Compensation:
     """As in `booking = await ctx.step(..., compensate=lambda: cancel(booking))`."""
-    name = captures(compensation).result
-    return compensation if name is None else bind(compensation, {name: exact.decode(compensation.content_type, compensation.body)})
+    if (name := captures(compensation).result) is None:
+        return compensation
+    result, present = exact.decode(compensation.content_type, compensation.body), dict(closure(undecorated(compensation.function))).get(name)
+    # The app's own `step` method may return something else than the step does.
+    return bind(compensation, {name: result}) if present is None or type(present) is type(result) else compensation
 
 
 def reads_alike(compensation: Compensation, name: str, value: object, other: object) -> bool:

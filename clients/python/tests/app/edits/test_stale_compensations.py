@@ -62,6 +62,11 @@ RIGHT = {
     "another field": ('await ctx.step("s", act, compensate=lambda: undo(order.id))\norder.shipped = 60', ["o1"]),
     "another field of a receiver": ('await ctx.step("s", act, compensate=order.cancel)\norder.shipped = 60', ["o1"]),
     "another field of a plain object": ('await ctx.step("s", act, compensate=lambda: undo(plain.id))\nplain.shipped = 60', ["p1"]),
+    "the app's own step method": (
+        'class Saga:\n    async def step(self, name, fn, seat, **own): return [await ctx.step(name, fn, seat * 2, **own)]\n'
+        'seat = "a"\nbooking = await Saga().step("s", act, seat, compensate=lambda: undo([seat, booking]))',
+        [["a", ["receipt aa"]]],
+    ),
     "a checkpoint": (
         'if not ctx.restored:\n    await ctx.step("s", act, compensate=lambda: undo(total))\nawait ctx.checkpoint(True)',
         [100],
