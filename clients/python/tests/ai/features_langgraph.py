@@ -32,6 +32,7 @@ THREAD = {"configurable": {"thread_id": "1"}}
 EMPTY = {"log": []}
 QUICK = RetryPolicy(initial_interval=0.001, jitter=False)
 RESUMING = {"nodes": {"n0": {"idempotent": True}}, "tools": {"pay": {"idempotent": False}}}
+RESUMING_SECOND = {"nodes": {"n1": {"idempotent": True}}}
 IN_REPLAY = "in a replay, after a warning in the first run"
 
 
@@ -168,7 +169,7 @@ async def stream_error(world):
 
 @features.add("editor", "lawyer")
 async def invoked_graph(world):
-    """A graph that a node invokes, with interrupts."""
+    """A graph that an idempotent node invokes, with interrupts."""
     review = chain(noting(world, "draft"), ask, ask).compile()
     return await invoke(world, build(world, chain(calling(review)), RESUMING))
 
@@ -269,7 +270,7 @@ async def direct_tool_calls(world):
     """Invoked graphs whose nodes call a tool themselves."""
     search = tool("search", description="Searches.")(lambda: world.effect("search"))
     inner = chain(lambda state: {"log": [search.invoke({})]}).compile()
-    return await invoke(world, build(world, chain(lambda state: inner.invoke(inner.invoke(EMPTY)))))
+    return await invoke(world, build(world, chain(lambda state: inner.invoke(inner.invoke(EMPTY))), RESUMING))
 
 
 @features.add("yes")
@@ -300,7 +301,7 @@ async def remembering(world, saver):
     async def twice(state):
         return {"log": [await inner.ainvoke(EMPTY), await inner.ainvoke(EMPTY)]}
 
-    graph = build(world, chain(inner, twice), checkpointer=saver)
+    graph = build(world, chain(inner, twice), RESUMING_SECOND, checkpointer=saver)
     return [await invoke(world, graph) for _ in range(2)]
 
 
@@ -320,7 +321,7 @@ async def stored_subgraph_memory(world):
 async def failed_run(world):
     """Resuming the stored thread of a failed run."""
     inner = chain(noting(world, "inner"), failing_once(world)).compile()
-    graph = build(world, chain(noting(world, "outer"), calling(inner)), checkpointer=database(world))
+    graph = build(world, chain(noting(world, "outer"), calling(inner)), RESUMING_SECOND, checkpointer=database(world))
     with contextlib.suppress(ConnectionError):
         await invoke(world, graph)
     state = await graph.aget_state(THREAD)
@@ -544,7 +545,7 @@ async def stream_modes(world):
         get_stream_writer()(world.effect("progress"))
         return {"log": ["done"]}
 
-    graph = build(world, chain(report, calling(chain(report).compile())))
+    graph = build(world, chain(report, calling(chain(report).compile())), RESUMING_SECOND)
     events = graph.astream(EMPTY, stream_mode=["updates", "values", "custom"], subgraphs=True)
     return sorted([(len(namespace), mode, str(value)) async for namespace, mode, value in events])
 
