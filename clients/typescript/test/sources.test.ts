@@ -122,6 +122,21 @@ for (const shape of ["head", "tail"]) {
   });
 }
 
+test("a draw above the loop differs from those within it after a checkpoint without any", async () => {
+  let draws = false;
+  const run: RoleFunction = async (ctx) => {
+    const early = draws && randomUUID();
+    await ctx.checkpoint(true);
+    const later = draws && randomUUID();
+    await ctx.sleep(1);
+    return [early, later];
+  };
+  const session = new Session(run, { checkpointEvery: 1 });
+  await session.play();
+  draws = true;
+  assert.equal(new Set((await session.play(0)) as string[]).size, 2);
+});
+
 test("a rollback renews the draws past its line, and draws leave the values of ctx.uuid alone", async () => {
   let draws = true;
   const session = new Session(async (ctx) => {

@@ -225,6 +225,24 @@ def test_a_restored_role_repeats_the_values_before_its_loop_and_within_it(
     assert [session.play(checkpoint) for checkpoint in range(4)] == [first] * 4
 
 
+def test_a_draw_above_the_loop_differs_from_those_within_it_after_a_checkpoint_without_any(make: Make) -> None:
+    async def body(ctx: rekindle.Context) -> list[object]:
+        """The first run stands for an earlier release."""
+        early = [uuid4(), time.time()] if session.values else []
+        drawn: list[object] = []
+        for round in range(ctx.restored or 0, 2):
+            await ctx.checkpoint(round)
+            drawn += [uuid4(), time.time()] if session.values else []
+            await ctx.sleep(1)
+        return early + drawn
+
+    session = make(body)
+    session.play()
+    del session.times[1:]
+    second = session.play(1)
+    assert second[0] != second[2] and session.play(1) == second
+
+
 def test_a_seeded_generator_belongs_to_its_role_and_survives_a_checkpoint(make: Make) -> None:
     async def body(ctx: rekindle.Context) -> list[float]:
         random.seed(7)

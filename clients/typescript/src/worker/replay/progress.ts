@@ -240,8 +240,10 @@ export class Progress {
     return bytes.toString("hex", 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   }
 
+  /** Draws that a restored role has already made keep their counts, so that no value is drawn twice. */
   #restoreSources(): void {
-    this.sources = structuredClone(this.position.sources ?? {});
+    const { stream } = this.sources;
+    this.sources = { ...structuredClone(this.position.sources), ...(stream && { stream }) };
   }
 
   #catchUp(): undefined {

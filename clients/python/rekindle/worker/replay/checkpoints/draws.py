@@ -192,7 +192,10 @@ class Prelude:
 
     def is_repeated(self, site: Site) -> bool:
         """Whether the role runs this line on its way back to its checkpoint."""
-        if self.route is None or not self.records.is_repeated(site):
+        if self.route is None:
+            return False
+        # The place of a line in another task is unknown, but all that runs before the head of the loop is repeated.
+        if not (self.route.stop.is_head if (is_known := self.records.is_repeated(site)) is None else is_known):
             return False
         self.records.take_over(site, rewritten=True)
         return True

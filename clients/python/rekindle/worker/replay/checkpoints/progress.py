@@ -11,7 +11,6 @@ a new round of keys only if the role has used a key since the last one.
 from __future__ import annotations
 
 import contextlib
-import copy
 from collections.abc import Callable
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
@@ -69,7 +68,7 @@ class Progress:
     __slots__ = (
         "__dict__", "_directory", "_dispatch_draws", "_first_calls", "_has_draws", "_head_draws", "_link",
         "_loop_comes_first", "_marks", "_numbered", "_occurrences", "_passed", "_patch_calls", "_random", "_renewals", "_round_start", "_route",
-        "_saved_calls", "_saved_draws", "_saved_record", "_saved_sources", "_stable_round", "_start", "_tasks", "_uuids", "calls",
+        "_saved_calls", "_saved_clock", "_saved_draws", "_saved_record", "_stable_round", "_start", "_tasks", "_uuids", "calls",
         "checkpoint_calls", "code", "crashed", "dispatching", "has_blank_arguments", "is_restored", "is_source_unchanged",
         "main", "may_repeat_call", "patches", "refused_patches", "replayed_sends", "saved_by", "source", "sources", "taken",
     )
@@ -131,7 +130,7 @@ class Progress:
         self._saved_draws: tuple[Any, Any] | None = None
         """Set until the role is back at its checkpoint, or beyond it."""
         self._saved_calls = 0
-        self._saved_sources: dict[str, Any] = {}
+        self._saved_clock: dict[str, int] = {}
         self._saved_record: tuple[str, bytes] = ("", b"")
         self._route: Route | None = None
         """Leads to the call that saved the restored checkpoint."""
@@ -392,6 +391,8 @@ class Progress:
             self._saved_record = content_type, bytes(body)
         if "sources" in record:
             self._restore_sources(record)
+        elif self._route is not None:
+            self.prelude = Prelude((), self._route)
         for draws, saved in zip((self._uuid_draws, self._random_draws), self._saved_draws):
             draws.restore(saved, self._route, from_start=bool(self._loop_comes_first))
         state = record["state"]
@@ -448,7 +449,7 @@ class Progress:
 
         self._marks = self._marks or Marks(record["marks"], self.is_source_unchanged)
         self.prelude = Prelude(record["prelude"], self._route or Route(Stop(*record["stop"]), self._marks))
-        self._saved_sources, self.sources = record["sources"], copy.deepcopy(record["sources"])
+        self.sources, self._saved_clock = record["sources"], dict(record["sources"].get("clock", {}))
 
     def _restore_sites(self, record: dict[str, Any]) -> None:
         from ...released.lines import NumberedLines
@@ -507,7 +508,8 @@ class Progress:
         assert self._saved_draws is not None
         self.checkpoint_calls = self._saved_calls
         self._load_draws(*self._saved_draws)
-        self.sources = copy.deepcopy(self._saved_sources)
+        if "clock" in self.sources:
+            self.sources["clock"] = dict(self._saved_clock)
         self._uuid_draws.begin_round()
         self._random_draws.begin_round()
         self._end_resumption()

@@ -74,13 +74,13 @@ class Chance:
     def _stream(self, caller: FrameType) -> dict[str, Any]:
         site, progress = places.site(innermost=caller), self._progress
         prelude, round = progress.prelude, progress.checkpoint_calls
+        stream: dict[str, Any] = progress.sources.setdefault("chance", {})
         if prelude.is_repeated(site):
             if not prelude.has_value(site, "stream"):
                 # An added draw must not equal any other.
                 prelude.note(site, "stream", _new_stream(f"added/{round}/{len(prelude.records.running)}"), round)
             self._repeated.update(prelude.repeat(site, "stream") or {})
             return self._repeated
-        stream: dict[str, Any] = progress.sources.setdefault("chance", {})
         answers, is_borrowing = self._answers()
         if (moment := (progress.calls, answers, round, prelude.route is None)) != self._moment:
             self._moment, place = moment, progress.keyed_place()

@@ -139,7 +139,8 @@ class Clock:
         return max(self._floor(), self._state().get("steady", 0), self._state().get("wall", 0))
 
     def _next(self, kind: str, real: int) -> int:
-        state, now_ms = self._progress.sources.setdefault("clock", {"fired": self._fired}), self._now_ms()
+        state, now_ms = self._progress.sources.setdefault("clock", {}), self._now_ms()
+        state.setdefault("fired", self._fired)
         if state.get("at") != now_ms:
             state.update({"at": now_ms, "steady count": 0, "wall count": 0})
         state[f"{kind} count"] += 1
