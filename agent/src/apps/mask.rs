@@ -11,7 +11,7 @@ use rekindle_launch::python::Variables;
 use rekindle_processes::launcher::secrets;
 use rekindle_processes::log::secrets::{MIN_FRAGMENT_BYTES, Secrets, spellings};
 use rekindle_statemachine::apps::journal::Verdict;
-use rekindle_statemachine::apps::payload::JSON;
+use rekindle_statemachine::apps::payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::spec::Secret;
@@ -125,8 +125,8 @@ impl Mask {
             }
             let invalid = |_| "was stopped because it sent a secret in a place where it cannot be masked".to_owned();
             let mut header = serde_json::to_value(&frame.header).map_err(invalid)?;
-            let is_json =
-                header["content_type"] == JSON || frame.header.post().is_some_and(|it| it.content_type == JSON);
+            let is_json = header["content_type"].as_str().is_some_and(payload::is_json)
+                || frame.header.post().is_some_and(|it| payload::is_json(&it.content_type));
             if let Some((body, variable)) = self.data(&frame.body, is_json) {
                 frame.body = body.into();
                 frames.extend(describe(&frame.header).map(|what| {
@@ -248,7 +248,8 @@ mod tests {
             ("pä\"ss/1", r#"["p\u00e4\"ss/1", "pä\"ss/1"]"#, r#"["*************", "*********"]"#),
         ];
         for (secret, body, expected) in cases {
-            let frames = masked(&mask(secret), json!({"type": "output", "content_type": JSON}), body.as_bytes());
+            let frames =
+                masked(&mask(secret), json!({"type": "output", "content_type": payload::JSON}), body.as_bytes());
             assert_eq!(frames[0].0["level"], "warning");
             assert_eq!(String::from_utf8_lossy(&frames[1].1), expected);
         }

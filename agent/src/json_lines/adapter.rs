@@ -12,7 +12,7 @@ use rekindle_launch::json_lines::Spec;
 use rekindle_protocol::image::{Direction, Edge, State, StateId};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::apps::limits::{BLOB_BYTES, VALUE_BYTES};
-use rekindle_statemachine::apps::payload::JSON;
+use rekindle_statemachine::apps::payload::{JSON, is_json};
 use rekindle_statemachine::ids::{Incarnation, SessionId};
 use rekindle_wire::frames::{CREDIT_BYTES, FamilyInfo, FromWorker, Take, ToWorker, credit_cost};
 use rekindle_wire::json_lines::{ACCEPTS, AgentLine, OfferedState, Start, WorkerLimits, WorkerLine};
@@ -498,7 +498,7 @@ fn json(content_type: &str, body: &[u8], what: &str) -> Result<Box<RawValue>, St
     if content_type.is_empty() {
         return Ok(RawValue::NULL.to_owned());
     }
-    let value = serde_json::from_slice::<&RawValue>(body).ok().filter(|_| content_type == JSON);
+    let value = serde_json::from_slice::<&RawValue>(body).ok().filter(|_| is_json(content_type));
     let value = value.and_then(|value| RawValue::from_string(value.get().replace(['\n', '\r'], " ")).ok());
     value.ok_or_else(|| format!("got {what} that is not JSON"))
 }

@@ -183,7 +183,7 @@ def _test(app: App, options: argparse.Namespace) -> None:
     )
     report = runner.execute(plan, options.crash, options.events, progress=ProgressPrinter())
     content_type, body = codecs.join(codecs.encode(report.result))
-    print(body.decode() if content_type == codecs.JSON else "null" if report.result is None else repr(report.result))
+    print(body.decode() if codecs.plain.is_json(content_type) else "null" if report.result is None else repr(report.result))
     for run, names in {"no crash is injected": report.orphaned_steps, **report.crash_orphans}.items():
         if names:
             print(f"warning: when {run}, these steps are orphaned: {', '.join(names)}", file=sys.stderr)

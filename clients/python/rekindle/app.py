@@ -445,7 +445,7 @@ class App:
             return self.parent.schedule(cron, timezone=timezone, input=input, overlap=overlap, name=name, workflow=self)
         if overlap not in ("skip", "allow"):
             raise AppError(f'schedule {cron!r}: `overlap` must be "skip" or "allow", but is {overlap!r}')
-        content_type, body = codecs.join(codecs.encode(input))
+        content_type, body = codecs.plain.encode_text(input)
         if content_type not in ("", codecs.JSON):
             raise AppError(f"schedule {cron!r}: the input must be JSON, without bytes, arrays or non-finite numbers")
         value = json.loads(body) if body else None

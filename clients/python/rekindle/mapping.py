@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, get_args, get_type_hints
 from zlib import crc32
 
 from . import codecs, flow
+from .codecs import zones
 from .durations import Duration
 from .errors import AppError, NotExecuted, OutcomeUnknown, TerminalError, summary
 from .retry import Retry
@@ -136,7 +137,7 @@ class Map:
         """Its workers are the family that has its name."""
         return _PROTOCOL.format(worker=self.name)
 
-    async def reader(self, ctx: Context, input: Any = None) -> None:
+    async def reader(self, ctx: Context, input: zones.Kept = None) -> None:
         """Cuts the items into batches, and hands each to a free worker."""
         items = frames.as_rows(input if self.items is None else self.items(input))
         if isinstance(items, CsvFile):
@@ -160,7 +161,7 @@ class Map:
             message = await ctx.receive("reader")
             if message.label == "stop":
                 return await ctx.send("writer", "stop")
-            first, items, *rejected = message.payload
+            first, items, *rejected = message.decode(zones.Kept)
             outcomes = await self._outcomes(ctx, items, self.retry) if items else []
             for position, *outcome in rejected:
                 outcomes.insert(position, outcome)

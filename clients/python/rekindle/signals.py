@@ -407,7 +407,7 @@ def _decode(run: RoleRun, name: str, number: int, content_type: str, body: codec
 
 
 def _encode_subject(about: Any) -> codecs.Encoded:
-    encoded = _encode(about, "`about`", plain.encode_message)
+    encoded = _encode(about, "`about`", plain.encode_question)
     if type(encoded[1]) is plain.VaryingParts:
         raise UsageError(
             "`about` has a value whose codec gives another encoding each time, so each replay would ask a new question, "

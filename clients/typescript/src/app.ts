@@ -379,9 +379,10 @@ export class App {
     }
     const { name = `schedule-${this.#schedules.length + 1}`, timezone, input, overlap, workflow, ...rest } = options;
     rejectUnknown(`schedule "${cron}"`, rest);
-    const { contentType, body } = encode(input ?? null);
-    if (contentType !== JSON_TYPE) {
-      throw new AppError(`schedule "${cron}": the input must be JSON, without bytes, arrays or non-finite numbers`);
+    let hasIntegers = false;
+    const { contentType, body } = encode(input ?? null, () => (hasIntegers = true));
+    if (contentType !== JSON_TYPE || hasIntegers) {
+      throw new AppError(`schedule "${cron}": the input must be JSON, without bytes, arrays, non-finite numbers or integers from 2^53 on; pass those as strings`);
     }
     this.#schedules.push({
       name,

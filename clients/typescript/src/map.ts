@@ -1,6 +1,7 @@
 /** `App.map`: a pool that applies one function to many items, as three roles of a generated protocol. */
 
 import type { App, RoleOptions } from "./app.js";
+import * as json from "./codecs/json.js";
 import { decode, encode } from "./codecs/plain.js";
 import type { Context, StepOptions } from "./context.js";
 import { summary } from "./describe.js";
@@ -299,7 +300,7 @@ function take(state: Writing, outcomes: Outcome[], { name, path, escapeFormulas 
     result.succeeded += 1;
     try {
       if (path === undefined) result.results.push(value);
-      else state.unwritten += /\.csv$/i.test(path) ? csv(state, value, escapeFormulas) : `${JSON.stringify(value ?? null)}\n`;
+      else state.unwritten += /\.csv$/i.test(path) ? csv(state, value, escapeFormulas) : `${json.stringify(value ?? null).text}\n`;
     } catch (problem) {
       throw new TerminalError(`map \`${name}\`: a result cannot be written to ${String(path)}: ${summary(problem)}`);
     }

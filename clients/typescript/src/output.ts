@@ -4,6 +4,8 @@ import { constants } from "node:fs";
 import { chmod, open, realpath, rename, rm, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 
+import * as json from "./codecs/json.js";
+
 /** Text that a spreadsheet would evaluate, or that looks like the escaped form of such text. */
 const FORMULA = /^'*(\s*[-=+@\uff0d\uff1d\uff0b\uff20]|[\t\r])/;
 const NEGATIVE_NUMBER = /^-\d+(\.\d+)?(e[+-]?\d+)?$/i;
@@ -11,7 +13,7 @@ const NAME_CHARACTERS = 50;
 
 export function csvRow(values: unknown[], escapesFormulas: boolean): string {
   const cells = values.map((value) => {
-    let text = typeof value === "object" && value ? JSON.stringify(value) : String(value ?? "");
+    let text = typeof value === "object" && value ? json.stringify(value).text : String(value ?? "");
     if (escapesFormulas && typeof value === "string" && FORMULA.test(text) && !NEGATIVE_NUMBER.test(text)) text = `'${text}`;
     return /[",;\t\r\n]/.test(text) ? `"${text.replace(/"/g, '""')}"` : text;
   });

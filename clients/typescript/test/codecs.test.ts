@@ -95,3 +95,17 @@ test("durations and retry policies", () => {
   );
   assert.ok(!new RetryPolicy({ on: () => true }).allows(new TerminalError(), 1));
 });
+
+test("integers keep their digits and their types in ordinary JSON", () => {
+  const value = { id: 616581622363398142n, count: 5n, size: 3, wei: 2 ** 60, text: '"616581622363398142', ratio: 0.1234567890123456 };
+  const { contentType, body } = plain.encode(value);
+  assert.match(contentType, /^application\/json;/);
+  const text = '{"id":616581622363398142,"count":5,"size":3,"wei":1152921504606846976,"text":"\\"616581622363398142","ratio":0.1234567890123456}';
+  assert.equal(body.toString(), text);
+  assert.deepEqual(plain.decode({ contentType, body }), value);
+  assert.deepEqual(plain.decode({ contentType: "application/json", body }), { ...value, count: 5, wei: 2n ** 60n });
+  const irregular = Array.from({ length: 5000 }, (_, at) => ((at * at) % 4999 < 2500 ? BigInt(at) : 1e20));
+  for (const other of [-(2n ** 70n), 2 ** 53, 2n ** 53n - 1n, 1e21, [Buffer.from("a"), 1n, 1e20], irregular]) {
+    assert.deepEqual(plain.decode(plain.encode(other)), other);
+  }
+});

@@ -247,3 +247,14 @@ test("waits and timers have signatures, and an aborted timer leaves a memo", asy
   assert.deepEqual(signatures(frames).map((it) => [it.arguments, it.pauses]), [[[["@duration", 5, true]], true], [[], true]]);
   assert.deepEqual(Object.keys(memosOf(frames)), ["decoded/code", "cancelled/0/sleep/1"]);
 });
+
+test("a role repeats the bytes of a bigint that release 0.8.0 has recorded, and otherwise writes JSON", async () => {
+  const emitted = async (matching: Matching): Promise<[string, Record<string, string>]> => {
+    const frames = await startCurrent((ctx) => ctx.output(2n ** 60n), matching);
+    return [only(frames, "output").payload.contentType, memosOf(frames)];
+  };
+  const [fresh, memos] = await emitted({});
+  const recorded = { outputs: 1 };
+  assert.deepEqual([fresh, (await emitted({ recorded, memos }))[0]], ["application/json", "application/json"]);
+  assert.equal((await emitted({ recorded }))[0], "application/vnd.rekindle.binary");
+});

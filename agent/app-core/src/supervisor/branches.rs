@@ -16,7 +16,7 @@ use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Fallback, Participant, Trigger};
 use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::journal::{DEADLINE_KEY, Event, Record, StepOutcome, Taken, Verdict};
-use rekindle_statemachine::apps::payload::{JSON, Payload};
+use rekindle_statemachine::apps::payload::{Payload, is_json};
 use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::ids::EntryTime;
 
@@ -149,7 +149,7 @@ fn payload_keys(Payload { content_type, data }: &Payload) -> String {
         r#""payload":null"#.to_owned()
     } else if data.len() > MAX_FAILED_MESSAGE_BYTES || content_type == REFERENCE {
         r#""payload":null,"omitted":true"#.to_owned()
-    } else if content_type == JSON && serde_json::from_slice::<serde::de::IgnoredAny>(data).is_ok() {
+    } else if is_json(content_type) && serde_json::from_slice::<serde::de::IgnoredAny>(data).is_ok() {
         // Spliced as text, so that its numbers keep their digits.
         format!(r#""payload":{}"#, String::from_utf8_lossy(data))
     } else {

@@ -13,7 +13,7 @@ def is_same(request: pb.AppStartRequest, session: pb.AppSession) -> bool:
     """JSON is compared by value, because another client may have written it."""
     given, known = ((it.input.content_type, it.input.data) for it in (request, session))
     try:
-        return given == known or (given[0] == known[0] == codecs.JSON and codecs.decode(*given) == codecs.decode(*known))
+        return given == known or (codecs.plain.is_json(given[0]) and codecs.plain.is_json(known[0]) and codecs.decode(*given) == codecs.decode(*known))
     except PayloadError:
         return False
 

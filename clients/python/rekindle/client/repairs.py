@@ -55,7 +55,7 @@ def add_repair(request: pb.AppRewindRequest, force: bool, result: object, confir
     request.confirm.extend(_names("confirm", confirm))
     request.undone.extend(_names("undone", undone))
     if result is not ...:
-        content_type, body = codecs.join(plain.encode(result))
+        content_type, body = plain.encode_text(result)
         if content_type not in ("", codecs.JSON):
             raise InvalidRequest(f"`result` must be JSON, but is {content_type}")
         request.result = bytes(body).decode() or "null"

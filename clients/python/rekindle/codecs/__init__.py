@@ -26,4 +26,4 @@ def decode(content_type: str, body: Body, annotation: Any = None) -> Any:
     value = plain.parse(content_type, body)
     if annotation is None:
         return value
-    return annotated.convert(value, annotation, body if content_type == JSON else None)
+    return annotated.convert_payload(value, annotation, content_type, body)

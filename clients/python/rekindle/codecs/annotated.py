@@ -18,7 +18,7 @@ from typing import Any, get_args, get_origin
 
 from ..durations import seconds
 from ..errors import PayloadError, summary
-from . import custom, digits, plain
+from . import custom, digits, plain, zones
 from .envelope import Body
 from .plain import TEXT_TYPES, lineage
 
@@ -50,6 +50,12 @@ def convert(value: Any, annotation: Any, source: Body | None = None) -> Any:
     `source` is the JSON text, which has the exact digits of numbers.
     """
     return digits.convert(_convert, value, annotation, source)
+
+
+def convert_payload(value: Any, annotation: Any, content_type: str, body: Body) -> Any:
+    """Like `convert`, for a parsed payload, whose times get their zones."""
+    function = partial(zones.convert, _convert, content_type) if zones.are_in(content_type, body) else _convert
+    return digits.convert(function, value, annotation, body if plain.is_json(content_type) else None)
 
 
 def convert_without_whole_floats(value: Any, annotation: Any, source: Body) -> Any:
@@ -92,6 +98,8 @@ def _build(annotation: Any, strict: Strictness) -> Decoder:
         annotation = type(None)
     origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
     if origin is typing.Annotated:
+        if arguments[1] is zones.KEEP:
+            return zones.restore
         if any(type(extra).__module__.startswith(("pydantic", "annotated_types")) for extra in arguments[1:]):
             return _pydantic(annotation)
         return _decoder(arguments[0], strict)
@@ -194,6 +202,8 @@ def _scalar(cls: Any, strict: Strictness) -> Decoder:
         if type(value) in accepted:
             try:
                 return build(value)
+            except PayloadError:
+                raise
             except (ValueError, TypeError, ArithmeticError):
                 pass
         raise _expected(_name(cls), value)
@@ -222,7 +232,7 @@ def _member(cls: type[Enum], value: Any) -> Enum:
 def _moment(cls: Any, text: str, strict: Strictness) -> Any:
     if strict and issubclass(cls, datetime) and len(text) <= len("2000-01-01"):
         raise ValueError("it is a date")
-    return cls.fromisoformat(text.replace("Z", "+00:00"))
+    return zones.moment(cls, text) if issubclass(cls, datetime | time) else cls.fromisoformat(text)
 
 
 def _literal(annotation: Any, strict: Strictness) -> Decoder:
@@ -383,10 +393,11 @@ def _pydantic(annotation: Any) -> Decoder:
     validate: Decoder = partial(adapter.validate_python, strict=False, **options)
     if digits.has_decimal(adapter.core_schema):
         validate = partial(digits.validate, validate)
+    dump = partial(adapter.dump_python, warnings=False)
 
     def decode(value: Any) -> Any:
         try:
-            return validate(value)
+            return zones.validate(validate, dump, value)
         except ValidationError as error:
             problems = (
                 f"`{'.'.join(map(str, e['loc'])) or _name(annotation)}`: {e['msg']}" for e in error.errors()[:5]

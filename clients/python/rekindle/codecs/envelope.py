@@ -87,6 +87,8 @@ class Writer:
         self.set_order = set_order
         self.is_for_digest = False
         self.has_registered_codec = False
+        self.has_zones = False
+        self.is_in_codec = False
         self.tags = 0
         self._parts: list[Part] = []
         self._length = 0

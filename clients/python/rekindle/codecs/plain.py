@@ -6,13 +6,13 @@ import dataclasses
 import json
 from collections import deque
 from collections.abc import Callable, Mapping, MappingView, Sequence, Set
-from datetime import date, time, timedelta
+from datetime import date, datetime, time, timedelta
 from enum import Enum
 from functools import lru_cache, partial
 from typing import Any
 
 from ..errors import PayloadError, summary
-from . import custom, envelope
+from . import custom, envelope, zones
 from .custom.codec import Codec
 from .envelope import JSON, TAG, Body, Encoded, Part, Writer, dump_pieces
 
@@ -33,8 +33,8 @@ class JsonText(str):
     """A whole payload that is already JSON. Parsing and encoding it again would round its numbers."""
 
 
-def encode(value: Any, create_writer: Callable[[], Writer] = Writer) -> Encoded:
-    """Encodes a value.
+def encode(value: Any, create_writer: Callable[[], Writer] = Writer, has_parameters: bool = True) -> Encoded:
+    """Encodes a value. `has_parameters` is false if the body is stored without its content type.
 
     Raises:
         PayloadError: Its type is not supported.
@@ -62,11 +62,28 @@ def encode(value: Any, create_writer: Callable[[], Writer] = Writer) -> Encoded:
             # The C encoder has no hook for unusual keys and numbers.
             writer = create_writer()
             document = envelope.dump(_normalise(value, writer))
+        parameter = None
+        if writer.has_zones:
+            writer = create_writer()
+            normal = _normalise(value, writer)
+            parameter = zones.parameter(BINARY, normal) if has_parameters and writer.has_zones else None
+            document = envelope.dump(normal if parameter else zones.inline(normal))
     except RecursionError:
         raise PayloadError("cannot encode a value that contains itself or is nested too deeply") from None
     if writer.tags and document.count(f'"{TAG}":'.encode()) != writer.tags:
         raise PayloadError(f"the key {TAG!r} is reserved in values that contain bytes or arrays")
-    return writer.finish(BINARY, document)
+    content_type, parts = writer.finish(BINARY, document)
+    return content_type + (parameter or ""), parts
+
+
+def encode_text(value: Any) -> tuple[str, bytes]:
+    """Like `encode`, for a place that keeps only the text of JSON."""
+    return envelope.join(encode(value, has_parameters=False))
+
+
+def is_json(content_type: str) -> bool:
+    """Whether it is JSON's content type, with or without the parameters that SDKs add."""
+    return content_type.partition(";")[0] == JSON
 
 
 class VaryingParts(list[Part]):
@@ -98,12 +115,18 @@ def encode_message(value: Any) -> Encoded:
     return encoded[0], parts
 
 
+def encode_question(value: Any) -> Encoded:
+    """Like `encode_message`, for a payload that is only shown. Its content type is part of the question's identity."""
+    content_type, parts = encode_message(value)
+    return zones.without_parameter(content_type), parts
+
+
 def parse(content_type: str, body: Body) -> Any:
     """Parses a payload. A body of an unknown content type is returned as bytes."""
     try:
         if content_type == JSON:
             return envelope.parse(body.decode())
-        if content_type == BINARY:
+        if zones.without_parameter(content_type) == BINARY:
             return envelope.read(body, {})
         if not content_type:
             return None
@@ -128,13 +151,21 @@ def _normalise(value: Any, writer: Writer) -> Any:
     if isinstance(value, list | tuple):
         return [_normalise(item, writer) for item in value]
     if isinstance(value, dict):
-        return {_key(key): _normalise(item, writer) for key, item in value.items()}
-    return _normalise(_converter(value.__class__)(value, writer), writer)
+        return {_key(key, writer): _normalise(item, writer) for key, item in value.items()}
+    convert = _converter(value.__class__)
+    if writer.is_in_codec or getattr(convert, "func", None) is not _custom:
+        return _normalise(convert(value, writer), writer)
+    # A codec parses its own text, so its times must stay as they are.
+    writer.is_in_codec = True
+    normal = _normalise(convert(value, writer), writer)
+    writer.is_in_codec = False
+    return normal
 
 
-def _key(key: Any) -> str:
+def _key(key: Any, outer: Writer) -> str:
     writer = Writer()
     document = _normalise(key, writer)
+    outer.has_zones |= writer.has_zones
     if writer.tags:
         raise PayloadError(f"cannot encode {key!r} as a JSON key")
     return document if isinstance(document, str) else envelope.dump(document).decode()
@@ -169,7 +200,9 @@ def _converter(cls: type) -> Callable[[Any, Writer], Any]:
         return _numpy_item
     if names & TEXT_TYPES:
         return lambda value, _: str(value)
-    if issubclass(cls, date | time):
+    if issubclass(cls, datetime | time):
+        return _moment
+    if issubclass(cls, date):
         return lambda value, _: value.isoformat()
     if issubclass(cls, timedelta):
         return lambda value, _: value.total_seconds()
@@ -199,6 +232,12 @@ def _custom(codec: Codec, convert: Callable[[Any], Any], value: Any, writer: Wri
         raise
     except Exception as error:
         raise PayloadError(f"cannot encode a value of type `{type(value).__qualname__}`: {summary(error)}") from None
+
+
+def _moment(value: datetime | time, writer: Writer) -> str:
+    text = value.isoformat() if writer.is_in_codec else zones.text_of(value)
+    writer.has_zones |= type(text) is zones.Zoned
+    return text
 
 
 def _numpy_item(value: Any, writer: Writer) -> Any:

@@ -60,7 +60,7 @@ class Messages(Base):
             raise UsageError("`ctx.link` needs feature level 10\nhint: upgrade all nodes and agents")
         if not (isinstance(to, str) and isinstance(label, str)):
             raise UsageError("the receiver and the label must be strings, as in `ctx.link(to, label, payload)`")
-        encoded = codecs.check_size(plain.encode_message(payload), "the message", codecs.MESSAGE_BYTES)
+        encoded = codecs.check_size(plain.encode_question(payload), "the message", codecs.MESSAGE_BYTES)
         if type(encoded[1]) is plain.VaryingParts:
             raise UsageError(
                 "the question has a value whose codec gives another encoding each time, so each replay would make "

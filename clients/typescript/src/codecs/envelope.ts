@@ -62,7 +62,7 @@ export class Writer {
   /** The placeholder of a number that JSON cannot hold. */
   number(value: number | bigint): object {
     if (typeof value === "bigint") return this.tag("int", value.toString(16));
-    return this.tag("float", [...FLOATS].find(([, special]) => Object.is(special, value))?.[0]);
+    return this.tag("float", [...FLOATS].find(([, special]) => Object.is(special, value))?.[0] ?? String(value));
   }
 
   /** Returns the envelope, or plain JSON if the document has no placeholders. */
@@ -77,7 +77,7 @@ export class Writer {
 }
 
 /** Parses an envelope. `kinds` builds the values other than buffers and numbers. */
-export function read(body: Buffer, kinds: Kinds = {}): unknown {
+export function read(body: Buffer, parse: (text: string) => unknown, kinds: Kinds = {}): unknown {
   const end = 4 + body.readUInt32BE(0);
   const buffers = body.subarray(aligned(end));
   const slice = (offset: number, length: number): Buffer => {
@@ -102,7 +102,7 @@ export function read(body: Buffer, kinds: Kinds = {}): unknown {
     if (builder === undefined) throw new TypeError(`unknown kind of value: ${kind}`);
     return builder(...(fields.map(build) as never[]));
   };
-  return build(JSON.parse(body.toString("utf8", 4, end)));
+  return build(parse(body.toString("utf8", 4, end)));
 }
 
 /** Runs an encoder, and turns its failures into `PayloadError`. */

@@ -26,7 +26,7 @@ export function encode(value: unknown): Payload {
 export function decode({ contentType, body }: Payload): unknown {
   if (contentType === "") return undefined;
   // The copy keeps the record intact if the role changes the bytes that it gets.
-  return contentType === EXACT ? read(Buffer.from(body), KINDS) : JSON.parse(body.toString());
+  return contentType === EXACT ? read(Buffer.from(body), JSON.parse, KINDS) : JSON.parse(body.toString());
 }
 
 function walk(value: unknown, writer: Writer): unknown {

@@ -3,6 +3,7 @@
 import { readFileSync } from "node:fs";
 
 import type { App } from "../app.js";
+import { parse, stringify } from "../codecs/json.js";
 import { UsageError } from "../errors.js";
 import type { PlayedPayload, ScriptedSignal } from "./options.js";
 import { Plan } from "./plan.js";
@@ -49,9 +50,8 @@ export async function runTest(flags: string, load: (services: string[]) => Promi
   if (bounds) console.error(`explored ${runs.length} ${runs.length === 1 ? "run" : "runs"}; the result is the first one's`);
   console.error(`${crashes} crash runs ended like the run without a crash`);
   if (inconclusive > 0) console.error(`${inconclusive} were inconclusive: they interrupted a step without \`idempotent\` or a lookup`);
-  const printable = (_key: string, value: unknown): unknown => (typeof value === "bigint" ? String(value) : value);
   // The app may have opened connections.
-  process.stdout.write(`${JSON.stringify(isText ? result : { passed: true, result }, printable)}\n`, () => process.exit(0));
+  process.stdout.write(`${stringify(isText ? result : { passed: true, result }).text}\n`, () => process.exit(0));
 }
 
 /** `NAME[=JSON]` or `ROLE:LABEL[:JSON]`. */
@@ -84,7 +84,7 @@ function parseChoices(scripts: string[]): Record<string, string[]> {
 
 function parseJson(text: string | undefined): unknown {
   try {
-    return text ? JSON.parse(text) : undefined;
+    return text ? parse(text) : undefined;
   } catch {
     throw new UsageError(`${String(text)} is not JSON; text needs double quotes`);
   }

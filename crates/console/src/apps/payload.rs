@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use rekindle_proto::v1;
-use rekindle_statemachine::apps::payload::{HIDDEN, HIDDEN_TEXT, JSON};
+use rekindle_statemachine::apps::payload::{HIDDEN, HIDDEN_TEXT, JSON, is_json};
 use rekindle_statemachine::printable::printable;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -24,7 +24,7 @@ impl Value {
         if payload.content_type == HIDDEN {
             return Value { json: to_raw_value(HIDDEN_TEXT).unwrap_or_default(), content_type: None };
         }
-        let parsed = (payload.content_type == JSON).then(|| serde_json::from_slice::<&RawValue>(&payload.data).ok());
+        let parsed = is_json(&payload.content_type).then(|| serde_json::from_slice::<&RawValue>(&payload.data).ok());
         match parsed.flatten().and_then(|json| RawValue::from_string(compact(json.get())).ok()) {
             Some(json) => Value { json, content_type: None },
             None => Value {
@@ -105,6 +105,7 @@ mod tests {
         assert_eq!(shown("", ""), "null");
         assert_eq!(shown(JSON, "{\n \"a \\\" \\\\\": [1.10, \"é\u{9b}\"] }"), r#"{"a \" \\":[1.10,"é\u009b"]}"#);
         assert_eq!(shown("image/png", "foo"), r#"{"content_type":"image/png","base64":"Zm9v"}"#);
+        assert_eq!(shown("application/json;bigints=MwQA", "[1180591620717411303424]"), "[1180591620717411303424]");
         assert_eq!(shown(JSON, "foo"), r#"{"content_type":"application/json","base64":"Zm9v"}"#);
     }
 }

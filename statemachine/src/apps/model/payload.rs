@@ -15,6 +15,11 @@ pub const HIDDEN: &str = "application/vnd.rekindle.hidden";
 /// The placeholder that it gets for a text.
 pub const HIDDEN_TEXT: &str = "[hidden]";
 
+/// Whether a content type is JSON. Its parameters tell the SDK that wrote them what JSON cannot say, such as the zones of times.
+pub fn is_json(content_type: &str) -> bool {
+    content_type.split(';').next() == Some(JSON)
+}
+
 /// A value of an application. The default is "no value".
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payload {

@@ -60,7 +60,7 @@ def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: A
     try:
         value = document = plain.parse(content_type, body)
         if annotation is not None:
-            value = annotated.convert(document, annotation, body if content_type == codecs.JSON else None)
+            value = annotated.convert_payload(document, annotation, content_type, body)
     except PayloadError as error:
         refuse(run, what, body, error, _must_decode(run, what, signal), identity)
         raise

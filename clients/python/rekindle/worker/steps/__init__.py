@@ -90,7 +90,7 @@ def heartbeat(progress: Any = None) -> None:
 
     The cluster saves the latest about once per second, and when the attempt fails. Outside a step, it does nothing.
     """
-    content_type, body = codecs.join(codecs.encode(progress))
+    content_type, body = codecs.plain.encode_text(progress)
     if content_type not in ("", codecs.JSON) or len(body) > 16 << 10:
         raise PayloadError("the progress of a step must be JSON of at most 16 KiB")
     if (attempt := current_attempt.get()) is not None:

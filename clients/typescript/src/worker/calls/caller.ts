@@ -1,3 +1,5 @@
+import type { Payload } from "../../codecs/envelope.js";
+import * as plain from "../../codecs/plain.js";
 import { UsageError } from "../../errors.js";
 import type { Cleanups } from "../replay/cleanups.js";
 import type { Waits } from "../replay/waits.js";
@@ -6,6 +8,8 @@ import type { StepPlan } from "../steps/plan.js";
 import { scope } from "../steps/scope.js";
 import type { Outbox } from "../transport/outbox.js";
 import type { Checkpoints } from "./checkpoints.js";
+
+const INTEGERS = "integers";
 
 /** The parts of an instance that the calls of `Context` use. */
 export interface Caller extends StepOwner {
@@ -42,4 +46,15 @@ export function rejectInStep(call: string): void {
       `\`ctx.${call}\` cannot be used inside a step, because a replay skips the step; call it in the role`,
     );
   }
+}
+
+/**
+ * Encodes a value whose bytes a replay compares. Release 0.8.0 put a `bigint` in an envelope. A role whose record has such a value, and
+ * so lacks the memo, keeps doing that.
+ */
+export function encodeRecorded({ memos, backlog, progress }: Caller, value: unknown): Payload {
+  return plain.encode(value, () => {
+    memos.putLasting(INTEGERS, backlog.isOutstanding(progress.position.checkpointCalls) ? "envelope" : "json");
+    return memos.get(INTEGERS) === "envelope";
+  });
 }

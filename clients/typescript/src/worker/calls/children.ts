@@ -2,7 +2,7 @@
 
 import type { App } from "../../app.js";
 import { checkSize } from "../../codecs/envelope.js";
-import { decode, encode } from "../../codecs/plain.js";
+import { decode } from "../../codecs/plain.js";
 import type { Child, ChildOptions, Context } from "../../context.js";
 import { milliseconds } from "../../durations.js";
 import { SessionCancelled, SessionFailed, SessionTerminated, SessionTimedOut, UsageError } from "../../errors.js";
@@ -11,7 +11,7 @@ import type { Parser } from "../../parser.js";
 import type { ChildAnswers } from "../replay/offspring.js";
 import { Answer } from "../transport/answer.js";
 import type { ChildNews } from "../transport/frames.js";
-import type { Caller } from "./caller.js";
+import { type Caller, encodeRecorded } from "./caller.js";
 
 const NAME_CHARACTERS = 200;
 const ENDINGS = new Map([
@@ -72,7 +72,7 @@ function request(
   const { sizes } = options;
   checkSizes(sizes ?? {}, UsageError);
   const flow = { key: flowKey(options.key), priority: checkPriority(options.priority ?? defaultPriority(instance), UsageError) };
-  const payload = checkSize(encode(input), "the input of a child session");
+  const payload = checkSize(encodeRecorded(instance, input), "the input of a child session");
   const timeoutMs = options.timeout === undefined ? undefined : Math.max(1, milliseconds(options.timeout));
   const appName = nameOf(app);
   const stem = String(options.key ?? appName).slice(0, NAME_CHARACTERS);

@@ -29,7 +29,7 @@ import { StepSigner, checkVaries } from "../steps/signing.js";
 import { Answer } from "../transport/answer.js";
 import type { FromWorker } from "../transport/frames.js";
 import { declaredName, memberIndex } from "../transport/names.js";
-import { type Caller, perform, rejectInStep } from "./caller.js";
+import { type Caller, encodeRecorded, perform, rejectInStep } from "./caller.js";
 import { callChild, nameOf, startChild } from "./children.js";
 import { describeAnswers, newAddress, urlOf } from "./deliveries.js";
 import { type Feeder, dispatch } from "./pools.js";
@@ -104,7 +104,7 @@ export class RoleContext extends RoleSignals implements Context {
         throw new UsageError('`ctx.send` needs a role and a label: write `ctx.send("role", "label", payload)`');
       }
       this.#instance.setup.noteCall(`the send of \`${label}\``);
-      return this.#sendEncoded(to, label, checkSize(plain.encode(payload), "the message"));
+      return this.#sendEncoded(to, label, checkSize(encodeRecorded(this.#instance, payload), "the message"));
     });
   }
 
@@ -154,7 +154,7 @@ export class RoleContext extends RoleSignals implements Context {
       if (typeof to !== "string" || typeof label !== "string") {
         throw new UsageError('`ctx.link` needs a role and a label: write `ctx.link("role", "label", payload)`');
       }
-      const encoded = checkSize(plain.encode(payload), "the message");
+      const encoded = checkSize(encodeRecorded(instance, payload), "the message");
       const link = { to, label, form: describeAnswers(schemas) };
       instance.setup.noteCall(`the send of \`${label}\``);
       instance.checkpoints.precede(false);
@@ -358,7 +358,7 @@ export class RoleContext extends RoleSignals implements Context {
 
   output(value: unknown): Promise<void> {
     return perform(this.#instance, "output", (instance) => {
-      const encoded = checkSize(plain.encode(value), "the output");
+      const encoded = checkSize(encodeRecorded(instance, value), "the output");
       instance.setup.noteCall("`ctx.output`");
       instance.backlog.noteOutput();
       instance.progress.noteCall();

@@ -6,7 +6,7 @@ import { UsageError } from "../../errors.js";
 import type { Delivery } from "../replay/mailbox.js";
 import type { Dispatching } from "../replay/progress.js";
 import type { Pool, Start } from "../transport/frames.js";
-import type { Caller } from "./caller.js";
+import { type Caller, encodeRecorded } from "./caller.js";
 import { Source } from "./source.js";
 
 /** The label of the message that the runtime sends for a member that stays down. */
@@ -46,7 +46,7 @@ export async function dispatch(
   position.label = pool.item;
   // A restored role would repeat the calls of the source or of another task, so those end the checkpoints.
   let ownCalls = progress.calls;
-  const source = new Source(items);
+  const source = new Source(items, (item) => encodeRecorded(instance, item));
   const waiting = (position.waiting ??= resumed?.waiting ?? []);
   const reassigned = (position.reassigned ??= resumed?.reassigned ?? new Set());
   const { holding } = position;

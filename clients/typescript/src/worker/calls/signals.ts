@@ -8,7 +8,7 @@ import { summary } from "../../describe.js";
 import { milliseconds } from "../../durations.js";
 import { CancelledError, PayloadTooLarge, ReplayDiffers, UsageError } from "../../errors.js";
 import type { Callback, CallbackOptions, CallbackRequest, Request, SignalOptions, Signals, Timed } from "../../signals.js";
-import { type Caller, perform, rejectInStep } from "./caller.js";
+import { type Caller, encodeRecorded, perform, rejectInStep } from "./caller.js";
 import { describeForm, newAddress, unpack, urlOf } from "./deliveries.js";
 
 const VALUE_BYTES = 512 << 10;
@@ -42,7 +42,7 @@ export class RoleSignals implements Signals {
     let isAnswered = false;
     const answer = (signal: number, value: unknown, error?: string): Promise<void> =>
       perform(this.#instance, "request", async (instance) => {
-        const payload = small(value, "the reply");
+        const payload = small(encode(value), "the reply");
         if (isAnswered) throw new UsageError(`the request \`${name}\` is already answered`);
         isAnswered = true;
         instance.link.write({ type: "reply", signal, error: error?.slice(0, REASON_CHARACTERS) }, payload);
@@ -108,7 +108,7 @@ export class RoleSignals implements Signals {
 
   publish(value: unknown): Promise<void> {
     return perform(this.#instance, "publish", (instance) =>
-      supported(instance, "publish").outbox.emit({ type: "publish" }, small(value, "the published value")),
+      supported(instance, "publish").outbox.emit({ type: "publish" }, small(encode(value), "the published value")),
     );
   }
 
@@ -131,7 +131,7 @@ export class RoleSignals implements Signals {
       }
       const { timeout, signal, parse, state, schema, web, verify } = options;
       if (schema !== undefined) this.#expect(name, describeForm(schema));
-      const about = "about" in options ? small(options.about, "`about`") : undefined;
+      const about = "about" in options ? small(encodeRecorded(instance, options.about), "`about`") : undefined;
       const signature = about && instance.signatures.ofData({ about: options.about });
       const what = call === "callback" ? "the callback" : `the signal \`${name}\``;
       if (state !== undefined) await instance.checkpoints.passUnthrottled(state);
@@ -196,8 +196,7 @@ function supported(instance: Caller, call: string): Caller {
   throw new UsageError(`\`ctx.${call}\` needs feature level 6\nhint: upgrade all nodes and agents`);
 }
 
-function small(value: unknown, what: string): Payload {
-  const payload = encode(value);
+function small(payload: Payload, what: string): Payload {
   const size = payload.body.length + payload.contentType.length;
   if (size <= VALUE_BYTES) return payload;
   throw new PayloadTooLarge(`${what} has ${size} bytes, but the limit is 512 KiB; use \`ctx.output\` for large values`);

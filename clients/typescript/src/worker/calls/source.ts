@@ -3,7 +3,6 @@
 import { createHash } from "node:crypto";
 
 import { type Payload, checkSize } from "../../codecs/envelope.js";
-import * as plain from "../../codecs/plain.js";
 import { UsageError } from "../../errors.js";
 
 /** Encodes the items, and keeps a digest of them, so that a restored role notices if they have changed. */
@@ -13,7 +12,10 @@ export class Source {
   readonly unfinished = new Map<number, Payload>();
   readonly #hash = createHash("sha256");
 
-  constructor(items: Iterable<unknown> | AsyncIterable<unknown>) {
+  constructor(
+    items: Iterable<unknown> | AsyncIterable<unknown>,
+    private readonly encode: (item: unknown) => Payload,
+  ) {
     this.#items = (async function* () {
       for await (const item of items) yield item;
     })();
@@ -28,7 +30,7 @@ export class Source {
   async take(): Promise<Payload | undefined> {
     const next = await this.#items.next();
     if (next.done) return undefined;
-    const item = checkSize(plain.encode(next.value), "the message");
+    const item = checkSize(this.encode(next.value), "the message");
     this.#hash.update(`${item.body.length}:`).update(item.body);
     return item;
   }

@@ -4,7 +4,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::command::SignalRequest;
 use rekindle_statemachine::apps::links::{LinkState, OpenLink};
-use rekindle_statemachine::apps::payload::{JSON, Payload};
+use rekindle_statemachine::apps::payload::{Payload, is_json};
 use rekindle_statemachine::ids::SessionId;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -38,7 +38,7 @@ fn form(link: &OpenLink<'_>) -> Value {
     };
     let subject = &link.question.payload;
     // It stays text, which keeps the order of its fields and the digits of its numbers.
-    let payload = str::from_utf8(&subject.data).ok().filter(|_| subject.content_type == JSON);
+    let payload = str::from_utf8(&subject.data).ok().filter(|_| is_json(&subject.content_type));
     let answers: Value = link.answers.iter().map(answer).collect();
     json!({"label": link.question.label, "payload": payload, "has_payload": link.has_payload, "answers": answers})
 }
