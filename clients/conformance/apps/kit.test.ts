@@ -20,6 +20,26 @@ const checkout = app.workflow("checkout", async (ctx, cents: number) => {
   return `${receipt}, ${isDelivered ? "delivered" : "overdue"}`;
 });
 
+const desk = new App("desk").limit("provider", { rate: "2/s" });
+const payOut = desk.workflow("payOut", async (_ctx, cents: number) => -cents);
+const ticket = desk.workflow("ticket", (ctx, child: string) => ctx.call(child, 5).catch((error: SessionFailed) => error.message));
+const limited = step("limited", () => "paid", { limit: "provider" });
+const batch = desk.workflow("batch", (ctx, limit?: string) => ctx.step("all", () => limited(), { limit }).catch((error: Error) => error.message));
+
+test("a mock replaces a child, whose code the test does not need", async () => {
+  const double = (cents: number): number => 2 * cents;
+  assert.equal(await testing.run(ticket, "desk.payOut", { steps: new Map([[payOut, double]]), strictMocks: true, crash: "everywhere" }), 10);
+  const billing = (): never => assert.fail("no funds");
+  assert.match(String(await testing.run(ticket, "billing", { steps: { billing }, strictMocks: true })), /failed: .*no funds/);
+  assert.equal(await testing.run(ticket, "desk.payOut", { steps: { "desk.payOut": testing.real } }), -5);
+  await assert.rejects(testing.run(ticket, "desk.payOut", { steps: { payOut: double } }), /name it "desk.payOut"/);
+});
+
+test("a limited step is refused inside a step without its limit", async () => {
+  assert.match(await testing.run(batch, undefined), /give `all` the option `limit: "provider"`/);
+  assert.equal(await testing.run(batch, "provider"), "paid");
+});
+
 test("a three-day timeout passes at once, and no crash charges twice", async () => {
   const keys = new Set();
   const steps = new Map([[charge, (cents: number) => `${keys.add(idempotencyKey()).size} x ${cents}`]]);

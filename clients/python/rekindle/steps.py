@@ -15,7 +15,7 @@ from .retry import Retry
 from .signatures import Compensated, Rest, Result
 from .roles import Reading
 from .worker.scope import role_context
-from .worker.steps import DirectCall, current_attempt, direct_call, signatures
+from .worker.steps import DirectCall, current_attempt, direct_call, nested_limits, signatures
 from .worker.steps.compensations import declare_reading
 from .worker.steps.hedging import obstacle_to_hedging
 
@@ -60,7 +60,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
     """Makes each call of a function in a role a step. Await it there, also if it is not `async`.
 
     Outside a session, and inside another step, the function is called as it is. Outside a session, each call has a
-    new `idempotency_key()`.
+    new `idempotency_key()`. Inside a step that does not name its `limit`, it raises `UsageError`.
 
     Args:
         function: A coroutine function, or a function, which runs in a thread.
@@ -122,7 +122,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
 
         def call(*args: Any, **kwargs: Any) -> Any:
             if (ctx := role_context()) is None:
-                with _plain_call(function, key):
+                with _plain_call(function, key, limit[0]):
                     return function(*args, **kwargs)
             # The function's own `timeout` is not that of the step.
             bound = {keyword: kwargs.pop(keyword) for keyword in known if keyword in kwargs} if kwargs else None
@@ -131,7 +131,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
 
         async def call_async(*args: Any, **kwargs: Any) -> Any:
             if role_context() is None:
-                with _plain_call(function, key):
+                with _plain_call(function, key, limit[0]):
                     return await function(*args, **kwargs)
             return await call(*args, **kwargs)
 
@@ -143,8 +143,10 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
 
 
 @contextlib.contextmanager
-def _plain_call(function: Callable[..., Any], name: str) -> Iterator[None]:
+def _plain_call(function: Callable[..., Any], name: str, limit: str | None) -> Iterator[None]:
     attempt = current_attempt.get()
+    if attempt is not None and limit is not None:
+        nested_limits.check(attempt.call, name, limit)
     if attempt is not None and (mocks := attempt.call.run.resources.mocks) is not None:
         mocks.check_nested(attempt.call, function, name)
     if attempt is not None or direct_call.get() is not None:

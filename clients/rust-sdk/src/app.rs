@@ -266,6 +266,7 @@ impl App {
 
     /// Declares a limit for the steps that name it with [`Step::limit`](crate::Step::limit). It holds across all sessions and agents.
     pub fn limit(mut self, name: &str, limit: Limit) -> Self {
+        self.registry.has_limits = true;
         let limits = self.settings.entry("limits").or_insert_with(|| json!({}));
         let limit = if limits.get(name).is_some() { Err("is declared twice") } else { limit.into_manifest() };
         match limit {

@@ -58,5 +58,6 @@ pub use workflow::{Workflow, WorkflowHandle};
 pub mod __private {
     pub use crate::declared::{Call, state};
     pub use crate::error::{Fallible, boxed};
+    pub use crate::instance::attempt::nested_limits::check_limit;
     pub use crate::instance::shared::StateType;
 }

@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 
 use crate::error::{BoxError, Error, ErrorKind, Result, find, shortened};
 use crate::frames::{KEY_BYTES, PostInfo, RequestSignature, StepLimit};
+use crate::instance::attempt::nested_limits::{self, NestedLimits};
 use crate::instance::cancellation::Cancellation;
 use crate::instance::compensations::Undo;
 use crate::instance::functions::{Function, action, identity};
@@ -214,6 +215,11 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self
     }
 
+    pub(crate) fn with_mock_input(mut self, input: Payload) -> Self {
+        self.plan.options.input = input;
+        self
+    }
+
     /// Each attempt waits for this limit, which [`App::limit`](crate::App::limit) declares. Any other name pauses the session.
     pub fn limit(self, name: &str) -> Self {
         self.limit_per_key(name, "")
@@ -384,6 +390,8 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
                 plan.options.ledger =
                     signature.describe(&plan.options, &instance.start, &instance.registry, &state.callbacks);
                 plan.options.is_protected = state.protects_call();
+                let is_guarded = state.memos.get(nested_limits::MEMO).is_some();
+                plan.options.nested_limits = if is_guarded { NestedLimits::Refuse } else { NestedLimits::Warn };
                 state.requests.note_awaited(&plan.key);
                 plan.options.signature = compared.sign(&instance, state, &plan.name, &signature);
                 instance.store_choices(state, !signature.is_readonly);

@@ -17,6 +17,7 @@
 //! ```
 
 mod builder;
+mod children;
 mod messages;
 mod mocks;
 mod report;

@@ -18,6 +18,7 @@ interface Lookup<Arguments extends unknown[], Result> {
 
 /**
  * Makes each call of a function in a role a step. Outside a session, and inside another step, it is a plain call.
+ * Inside a step that does not name its `limit`, it throws `UsageError`.
  *
  * Declare it at the top level. A rollback then compares its calls by their arguments, and can finish and compensate one that
  * was interrupted.
@@ -41,6 +42,7 @@ export function step<Arguments extends unknown[], Result>(
     const current = scope.getStore();
     const context = current?.attempt === undefined ? current?.instance.context : undefined;
     if (context === undefined) {
+      if (options.limit !== undefined) current?.attempt?.checkNested(name, options.limit);
       const mock = current?.instance.environment.mock?.({ kind: "nested", step: name, declaration, values: () => values });
       return mock ? (mock() as Result) : run(...values);
     }

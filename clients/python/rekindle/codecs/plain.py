@@ -33,6 +33,14 @@ class JsonText(str):
     """A whole payload that is already JSON. Parsing and encoding it again would round its numbers."""
 
 
+@dataclasses.dataclass(frozen=True)
+class Verbatim:
+    """A whole payload that is already encoded."""
+
+    content_type: str
+    body: bytes
+
+
 def encode(value: Any, create_writer: Callable[[], Writer] = Writer, has_parameters: bool = True) -> Encoded:
     """Encodes a value. `has_parameters` is false if the body is stored without its content type.
 
@@ -50,6 +58,8 @@ def encode(value: Any, create_writer: Callable[[], Writer] = Writer, has_paramet
             return JSON, ("".join(dump_pieces(value, 0)).encode(),)
         except (TypeError, ValueError, RecursionError):
             pass
+    if type(value) is Verbatim:
+        return value.content_type, (value.body,)
     if type(value) is JsonText:
         return JSON, (value.encode(errors="backslashreplace"),)
     try:

@@ -133,6 +133,7 @@ class Steps(Base):
         call = Call(run, run.progress.key(f"step/{key}"), name, fn, args)
         call.keywords, call.idempotent, call.unknown = kwargs, idempotent, unknown
         call.limit_field, call.is_untracked = limit_field, is_untracked
+        call.counts_for_limits = True
         call.is_declared, call.varies = is_declared, varies
         if readonly:
             call.readonly = call.idempotent = True

@@ -1,15 +1,17 @@
-"""Replaces steps in a test, and notices when real code runs by mistake."""
+"""Replaces steps and children in a test, and notices when real code runs by mistake."""
 
 from __future__ import annotations
 
 import difflib
 import inspect
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, NoReturn
 from weakref import WeakSet
 
+from .. import workflows
+from ..app import App
 from ..errors import RekindleError, UsageError
 from ..mapping import Map
 from ..steps import step_name
@@ -36,11 +38,18 @@ def REAL(*_args: Any, **_kwargs: Any) -> NoReturn:  # noqa: N802 - It is a const
 class Mocks:
     """All runs of a test share it."""
 
-    def __init__(self, steps: Mapping[Any, Function], is_strict: bool) -> None:
+    def __init__(self, steps: Mapping[Any, Function], is_strict: bool, apps: Iterable[App] = ()) -> None:
         for step, mock in steps.items():
-            if not callable(mock) or not (isinstance(step, str) or callable(step)):
+            if not callable(mock) or not (isinstance(step, str | App) or callable(step)):
                 raise UsageError(f"`steps` must map steps to functions, but maps {step!r} to {mock!r}")
-        self._steps, self._is_strict = steps, is_strict
+        # The mock of a map replaces its function, and its session still runs.
+        children = {step: app for step in steps if (app := workflows.definition(step)) is not None and not _is_map(step, app)}
+        self._steps = {step: mock for step, mock in steps.items() if step not in children}
+        self._children = {app.name: steps[step] for step, app in children.items()}
+        known = [*children.values(), *(it for app in apps for it in (app, *app.workflows.values()))]
+        self._definitions = {app.name: app for app in known}
+        self._real_children: set[str] = set()
+        self._is_strict = is_strict
         self._seen: set[object] = set()
         self._real: dict[str, None] = {}
         self._mistakes: dict[str, None] = {}
@@ -52,7 +61,7 @@ class Mocks:
     def replace(self, call: Call, function: Function) -> Function:
         """Returns what runs for a step's function, lookup or compensation."""
         inner = function.func if isinstance(function, partial) else function
-        if call.is_marker or str(getattr(inner, "__module__", "")).startswith("rekindle.tables."):
+        if call.is_marker or str(getattr(inner, "__module__", "")).startswith(("rekindle.tables.", "rekindle.testing.children")):
             return function
         step = call.name if call.compensates is None else call.name.removeprefix("compensate ")
         is_step = function is call.function and call.compensates is None
@@ -86,6 +95,32 @@ class Mocks:
         """Whether a mock replaces the step of this name, which the cluster would perform."""
         self._seen.add(name)
         return self._steps.get(name, REAL) is not REAL
+
+    @property
+    def may_replace_child(self) -> bool:
+        """A name may be that of a step or of a child."""
+        return bool(self._children) or any(isinstance(step, str) for step in self._steps)
+
+    def of_child(self, name: str) -> Function | None:
+        """The mock of the child `APP` or `APP.WORKFLOW`, if it has one."""
+        app = self._definitions.get(name)
+        only = [it.name for it in app.workflows.values()] if app is not None and not app.has_protocol and len(app.workflows) == 1 else []
+        self._seen.add(name)
+        mock = next((self._children[it] for it in (name, *only) if it in self._children), self._steps.get(name))
+        if mock is None:
+            self._real_children.add(name)
+        return None if mock is REAL else mock
+
+    def definition_of(self, name: str) -> App | None:
+        """The code of a child, if the test has it."""
+        return self._definitions.get(name)
+
+    def check_children(self) -> None:
+        """Follows a test. A short name is a step's, so the real child has run in spite of it."""
+        for name in sorted(self._real_children):
+            short = name.rpartition(".")[2]
+            if self._steps.get(short, REAL) is not REAL and short not in self._seen:
+                self.refusal = UnmockedStep(f'the mock "{short}" matched no step; to mock the child, name it "{name}", or pass its function')
 
     def check_nested(self, call: Call, function: Function, name: str) -> None:
         """A decorated step that another step calls is a plain call, to which no mock applies."""
@@ -134,6 +169,11 @@ class Mocks:
     def _refuse(self, message: str, /, *_args: Any, **_kwargs: Any) -> NoReturn:
         self.refusal = self.refusal or UnmockedStep(message)
         raise UnmockedStep(message)
+
+
+def _is_map(step: object, app: App) -> bool:
+    owners = (getattr(role.function, "__self__", None) for role in app.roles.values())
+    return not isinstance(step, App) and any(isinstance(owner, Map) for owner in owners)
 
 
 def _names(function: Function, step: str, kind: str) -> list[str]:

@@ -21,6 +21,7 @@ from ..errors import UsageError
 from ..message import Message, family_of
 from ..signatures import Input, MapFunction, Result, WithInput, WithoutInput
 from ..workflows import Workflow
+from .children import STAND_IN
 from .mocks import Mocks
 from .outcomes import Check, Outcome
 from .plan import Crash, Plan, ScriptedSignal, Send, Signal
@@ -167,6 +168,7 @@ def run(
             all die at the n-th event of the first. It excludes `crash`.
         steps: Functions that run in place of steps, compensations and lookups, by function or name. A `MockWarning`
             reports a mock that matches nothing, and the real compensation or lookup of a mocked step.
+            The key of a child is its workflow's function, its `App` or its full name, and its mock gets the input.
         strict_mocks: Refuses to run any of those that `steps` does not name. `testing.REAL` there allows the real one.
         state: Becomes `ctx.loaded`, as in `App.serve`.
         cancel: "everywhere" repeats the session, and cancels each run at another point: during each step and at each
@@ -278,10 +280,12 @@ def prepare(
                 f"the services of one app have one name, but these are `{own.name}` and `{service.name}`\n"
                 f"hint: pass the app of a child session with {option}"
             )
+    children = tuple(child for child in map(_definition, apps) if child is not app)
+    mocks = Mocks(steps or {}, strict_mocks, [it.parent or it for it in (app, *children)])
     return Plan(
         app=app,
-        children=tuple(child for child in map(_definition, apps) if child is not app),
-        mocks=Mocks(steps or {}, strict_mocks),
+        children=(*children, STAND_IN) if mocks.may_replace_child else children,
+        mocks=mocks,
         state=state,
         sizes=_sizes(sizes or {}),
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),

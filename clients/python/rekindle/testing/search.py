@@ -92,6 +92,7 @@ def search(
         findings.warnings = list(dict.fromkeys(first_and_last[0].warnings))
     if (plan.cast or plan.services) and "runs" not in findings.report:
         raise AppError("`play`, `choices`, `explore` and `services` need the `rekindle` binary of release 0.8 or later")
+    plan.mocks.check_children()
     if (fault := findings.report["error"]) is None:
         if (plan.cancels or plan.check) and not findings.outcomes:
             raise AppError("`cancel` and `check` need a newer `rekindle`; use the binary of the same release as this package")

@@ -22,16 +22,18 @@ from ..worker.replay.scope import current_run
 from ..worker.stopping import stragglers
 from ..worker.transport import Header, introspection, loops
 from ..worker.transport.lease import Lease
+from . import children
 from .cluster import Cluster, Frame
 from .plan import Plan, step_loop
 from .playing import Inbox
+from .timers import Timers
 
 _ABORT_POLL_INTERVAL = 0.001
 _SETTLE_ITERATIONS = 1000
 _POLLS_PER_TURN = 200
 _POLLS_BEFORE_SKIP = 500
 _POLLS_BEFORE_DEADLOCK = 10_000
-_TIMER = "a timer of asyncio, which is neither durable nor skipped (use `ctx.sleep`)"
+_TIMER = "a timer of asyncio, which is not durable (use `ctx.sleep`)"
 
 # A test provokes failures, and reports those that matter. Without a handler, Python would print each one.
 logging.getLogger(FAILURE_LOGGER).addHandler(logging.NullHandler())
@@ -53,6 +55,7 @@ class Session:
         self._plan = plan
         self._cluster = cluster
         self._loop = loop
+        self._timers = Timers(loop)
         self._hosts = {app: self._create_host(app) for app in plan.deployed}
         self._inbox = Inbox()
         self._instances: dict[int, tuple[Host, str]] = {}
@@ -84,6 +87,8 @@ class Session:
             self._plan.cast.compute(self._cluster, header["role"], header["label"], self._inbox)
         elif kind == "save":
             self._instances[header["instance"]][0].receive(header["instance"], {"type": "due"}, b"")
+        elif kind == "advanced":
+            self._timers.advance(header["elapsed_ms"])
         elif kind == "undo":
             stragglers.direct(header)
         elif kind == "crash" and header["instance"] in self._instances:
@@ -107,7 +112,13 @@ class Session:
         for frame in frames:
             self._cluster.send(frame)
         refusal = self._plan.mocks.refusal
-        return {"states": [self._state(id) for id in instances], "refusal": None if refusal is None else str(refusal)}
+        return {"states": [self._state(id) for id in instances], "refusal": None if refusal is None else str(refusal), "timers": self._describe_timers()}
+
+    def _describe_timers(self) -> Header:
+        timeout_ms = self._timers.next_ms(is_sleep=False)
+        instances = (instance for host in self._hosts.values() for instance in host.instances.values())
+        is_quiet = timeout_ms is not None and all(it.is_blocked() and self._timers.are_simulated(it.run) for it in instances)
+        return {"timeout_ms": timeout_ms, "sleep_ms": self._timers.next_ms(is_sleep=True), "is_quiet": is_quiet}
 
     def _state(self, id: int) -> object:
         instance = self._instances[id][0].instances.get(id) if id in self._instances else None
@@ -121,6 +132,7 @@ class Session:
         host = Host(app, self._loop, self._on_write)
         host.on_exception = self._on_exception
         host.resources.mocks = self._plan.mocks
+        host.resources.on_timer = self._timers.add
         host.loader = Loader(app.load_hooks, self._loop, host.context, self._plan.state, self._load)
         if (loop := step_loop.get()) is not None:
             host.resources.lease = Lease(0, 0, loop)
@@ -137,6 +149,8 @@ class Session:
             if frame.header["type"] in ("late", "undid"):
                 # The instance counts as crashed, so the step stays in doubt.
                 self._loop.call_soon(stragglers.direct, {"id": frame.header["id"]})
+        elif frame.header["type"] == "call":
+            self._outbox.append(children.redirect(frame, self._plan.mocks))
         elif frame.header["type"] != "log":
             self._outbox.append(frame)
         elif frame.header["level"] == "warning":

@@ -136,11 +136,15 @@ def _track_timers(loop: asyncio.AbstractEventLoop) -> None:
                 callback, when = run.clock.alarm_at(when, callback) if delay is None else run.clock.alarm_after(delay, callback)
         if not run.records_timers:
             run.tasks.has_set_timer = True
-            return timer_markers.set_timer(run, original, when, (callback, *args), context)
-        if run.wake is None:
+            handle = timer_markers.set_timer(run, original, when, (callback, *args), context)
+        elif run.wake is None:
             return original(when, callback, *args, context=context)
-        run.tasks.has_set_timer = True
-        return run.firings.set(original, run.wake, when, (callback, *args), context)
+        else:
+            run.tasks.has_set_timer = True
+            handle = run.firings.set(original, run.wake, when, (callback, *args), context)
+        if run.resources.on_timer is not None:
+            run.resources.on_timer(run, handle, len(args) == 2 and asyncio.isfuture(args[0]))
+        return handle
 
     def call_later(delay: float, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None) -> asyncio.TimerHandle:
         """It reads no clock of the role, so a sleep needs no record of the time."""

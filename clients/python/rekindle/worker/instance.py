@@ -26,6 +26,7 @@ from .replay.observation import Observation, describe, log_failure
 from .replay.run import RoleRun
 from .replay.scope import current_run
 from .scope import current_instance
+from .steps import nested_limits
 from .steps import intents, timer_markers
 from .steps.ahead import Forecast
 from .steps.readings import Readings
@@ -408,6 +409,7 @@ class Instance:
         self._prepare_matching(role)
         restored = self._restore(checkpoint) if checkpoint is not None or self._adopted else None
         upgrade.follow(self.run)
+        nested_limits.note_start(self.run)
         self._watch_hash_order(role)
         decoding.note_types(self.run)
         if self.run.start.get("undo") == "only" or self._never_starts():

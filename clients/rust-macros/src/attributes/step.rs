@@ -18,6 +18,7 @@ struct Options {
     name: Option<LitStr>,
     compensate: Option<Path>,
     lookup: Option<Path>,
+    limit: Option<Expr>,
     /// Calls of the methods of `Step`.
     calls: TokenStream,
     given: Vec<Ident>,
@@ -36,8 +37,12 @@ impl Options {
             "compensate" => self.compensate = Some(option.value()?.parse()?),
             "lookup" => self.lookup = Some(option.value()?.parse()?),
             "idempotent" | "readonly" | "hedge" => self.calls.extend(quote!(.#key())),
-            "retry" | "timeout" | "heartbeat_timeout" | "cancel_grace" | "limit" => {
+            "retry" | "timeout" | "heartbeat_timeout" | "cancel_grace" => {
                 self.calls.extend(value().map(|it| quote!(.#key(#it)))?);
+            }
+            "limit" => {
+                let limit = self.limit.insert(value()?);
+                self.calls.extend(quote!(.limit(#limit)));
             }
             "varies" => self.calls.extend(value().map(|it| quote!(.#key(&#it)))?),
             _ => return Err(option.error(UNKNOWN_OPTION)),
@@ -130,6 +135,10 @@ pub(crate) fn declare(tokens: TokenStream, function: &ItemFn) -> Result<TokenStr
     let constant = Ident::new(&ident.unraw().to_string().to_uppercase(), ident.span());
     let doc = format!("The step `{name}`, which runs [`{ident}`].");
     let Parameters { input: (_, input), states, .. } = parameters;
+    let mut function = function.clone();
+    if let Some(limit) = &options.limit {
+        function.block.stmts.insert(0, syn::parse_quote!(::rekindle_sdk::__private::check_limit(#name, #limit);));
+    }
     Ok(quote! {
         #function
 

@@ -7,6 +7,7 @@ use std::task::Poll;
 use crate::context::Context;
 use crate::error::{BoxError, Error, ErrorKind, Result, find, is_marked, is_terminal, summary};
 use crate::frames::{Adopt, ToAgent, UndoMode};
+use crate::instance::attempt::nested_limits;
 use crate::instance::cancellation::Stage;
 use crate::instance::matching::patches;
 use crate::instance::plan::Plan;
@@ -131,6 +132,9 @@ async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, past: Past)
     let start = &instance.start;
     let is_first_run = start.incarnation == 1 && start.replay == 0 && past.checkpoint.is_none();
     let never_starts = start.has_stops() && start.stopping && is_first_run;
+    if instance.registry.has_limits && start.replay == 0 && past.checkpoint.is_none() {
+        instance.state().memos.put(nested_limits::MEMO, String::new(), true);
+    }
     let checkpoint = past.checkpoint.map(|payload| checkpoint::decode(payload, &instance.registry)).transpose()?;
     let restored = checkpoint.and_then(|mut checkpoint| {
         // `dispatch` saves no state of the role unless it is given one.

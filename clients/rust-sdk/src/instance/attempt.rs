@@ -1,6 +1,7 @@
 //! Runs one attempt of a step, and reports its outcome.
 
 pub(crate) mod hedging;
+pub(crate) mod nested_limits;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -434,7 +435,10 @@ impl Attempt {
     async fn undo(&self, result: Payload, suffix: &str, execution: String) -> Option<String> {
         let undo = self.plan.options.undo.as_ref()?;
         let key = self.identity.origin.as_ref().unwrap_or(&self.plan.key);
+        let mut plan = Plan::clone(&self.plan);
+        plan.options.nested_limits = nested_limits::NestedLimits::Allow;
         let attempt = Arc::new(Attempt {
+            plan: plan.into(),
             idempotency_key: self.identity.derive(&format!("undo/{key}{suffix}"), &execution),
             session_deadline: None,
             pulse: Heartbeat::default(),

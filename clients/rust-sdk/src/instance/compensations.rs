@@ -121,6 +121,7 @@ pub(crate) struct Registry {
     pub(crate) steps: Functions,
     pub(crate) state: SharedState,
     pub(crate) mocks: Option<ApplyMocks>,
+    pub(crate) has_limits: bool,
 }
 
 /// In a test, replaces the functions of an attempt.

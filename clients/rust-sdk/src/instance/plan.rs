@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 
+use super::attempt::nested_limits::NestedLimits;
 use super::compensations::{Undo, attach_input};
 use super::functions::Action;
 use crate::error::{BoxError, Error, ErrorKind};
@@ -51,6 +52,7 @@ pub(crate) struct Options {
     /// Whether the role can decode what a mock returns, or what an operator supplies.
     pub(crate) check_result: Option<TypeCheck>,
     pub(crate) limit: Option<StepLimit>,
+    pub(crate) nested_limits: NestedLimits,
     pub(crate) unknown: Option<Action>,
     pub(crate) undo: Option<Undo>,
     pub(crate) catcher: Option<Catcher>,

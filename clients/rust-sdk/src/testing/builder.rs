@@ -78,7 +78,7 @@ impl<O: Decode> Test<O> {
     ///
     /// It gets the step's input, or else its
     /// [`arguments`](crate::Step::arguments), or else `()`. A lookup is named `"look up STEP"` and gets the same. A compensation is
-    /// named `"compensate STEP"` and gets the step's result.
+    /// named `"compensate STEP"` and gets the step's result. A child is named `"APP.WORKFLOW"` and gets its input.
     pub fn mock<I, T, F, Fut>(mut self, name: &str, function: F) -> Self
     where
         I: Decode,

@@ -47,6 +47,8 @@ struct Usage {
     known: BTreeSet<String>,
     /// The functions that ran although the test does not name them.
     real: BTreeSet<String>,
+    /// The children that have no mock.
+    real_children: BTreeSet<String>,
     /// Ends the test, even if the role would handle the error.
     refusal: Option<Error>,
     panic: Option<Box<dyn Any + Send>>,
@@ -81,6 +83,26 @@ impl Mocks {
                 action().map(|returned| returned.map(drop)).boxed()
             });
         }
+    }
+
+    /// Whether a mock replaces the child `APP` or `APP.WORKFLOW`.
+    pub(super) fn replaces_child(&self, name: &str) -> bool {
+        let (mock, mut usage) = (self.by_name.get(name), self.usage());
+        if mock.is_some() { &mut usage.known } else { &mut usage.real_children }.insert(name.to_owned());
+        matches!(mock, Some(Mock::Function { .. }))
+    }
+
+    /// Follows a test. A short name is a step's, so the real child has run in spite of it.
+    pub(super) fn check_children(&self) -> Result<(), Error> {
+        let usage = self.usage();
+        for name in &usage.real_children {
+            let short = name.rsplit('.').next().unwrap_or_default();
+            if matches!(self.by_name.get(short), Some(Mock::Function { .. })) && !usage.known.contains(short) {
+                let problem = format!("the mock `{short}` matched no step; to mock the child, name it `{name}`");
+                return Err(Error::new(ErrorKind::UnmockedStep, problem));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn refusal(&self) -> Option<Error> {

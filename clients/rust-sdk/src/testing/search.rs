@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use super::children;
 use super::messages::{Directive, Findings, Incoming, Request};
 use super::mocks::Mocks;
 use super::report::{Outcome, Received, Values};
@@ -27,7 +28,7 @@ pub(super) async fn run(
 ) -> Result<(Findings, Values), Error> {
     let mut stand_in = StandIn::start("search")?;
     let mut programs = BTreeMap::new();
-    for app in apps {
+    for app in apps.into_iter().chain((!mocks.by_name.is_empty()).then(children::stand_in)) {
         let (name, program) = deploy(&mut stand_in, app, Arc::clone(&mocks)).await?;
         programs.insert(name, Arc::new(program));
     }
@@ -69,6 +70,7 @@ pub(super) async fn run(
     };
 
     mocks.resume_panic();
+    mocks.check_children()?;
     values.warnings = mocks.warnings();
     values.warnings.iter().for_each(logging::warn);
     values.warnings.extend(first_warnings.unwrap_or_default());

@@ -8,6 +8,7 @@ use futures::channel::oneshot;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::children;
 use super::messages::{Directive, Incoming, Request, State};
 use super::mocks::Mocks;
 use super::stand_in::StandIn;
@@ -65,7 +66,8 @@ impl Workers {
                 Incoming::Directive(Directive::Crash { instance }) => self.crash(instance).await,
                 Incoming::Directive(Directive::Poll { instances, wait_ms }) => {
                     let states = self.poll(instances, Duration::from_millis(wait_ms)).await;
-                    for (instance, header, payload) in std::mem::take(&mut self.unsent) {
+                    for (instance, mut header, mut payload) in std::mem::take(&mut self.unsent) {
+                        children::redirect(mocks, &mut header, &mut payload)?;
                         stand_in.send(instance, header, payload).await?;
                     }
                     let refusal = mocks.refusal().map(|error| error.to_string());

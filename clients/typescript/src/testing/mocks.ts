@@ -1,6 +1,6 @@
 /** Finds the mock for each effect, and notices the real functions that a test would run by mistake. */
 
-import type { App } from "../app.js";
+import { App } from "../app.js";
 import { UsageError } from "../errors.js";
 import { declarationOf } from "../step.js";
 import { isDeclared } from "../worker/steps/declarations.js";
@@ -16,6 +16,9 @@ export class Mocks {
   readonly #own = new Map<object | undefined, Mock>();
   /** The other keys. Each stands for all steps with its name. */
   readonly #names = new Set<string>();
+  /** The mocks whose keys are apps or workflows, by their full names. */
+  readonly #children = new Map<string, Mock>();
+  readonly #realChildren = new Set<string>();
   readonly #used = new Set<string>();
   readonly #warnings = new Set<string>();
 
@@ -25,8 +28,12 @@ export class Mocks {
     private readonly apps: readonly App[],
   ) {
     for (const [step, mock] of steps instanceof Map ? steps : Object.entries(steps)) {
-      const name = typeof step === "function" ? (step as () => unknown).name : String(step);
+      const name = typeof step === "function" || step instanceof App ? (step as App).name : String(step);
       if (typeof mock !== "function" && mock !== real) throw new UsageError(`the mock of \`${name}\` must be a function`);
+      if (step instanceof App) {
+        this.#children.set(name, mock as Mock);
+        continue;
+      }
       const declaration = declarationOf.get(step as object);
       if (declaration === undefined) this.#names.add(name);
       else this.#own.set(declaration, mock as Mock);
@@ -56,6 +63,30 @@ export class Mocks {
     }
     if (kind !== "step" && this.#mocks.has(step)) this.#warn(`step \`${step}\` is mocked, but its real ${kind} runs\n${hint}`);
     return undefined;
+  }
+
+  /** A name may be that of a step or of a child. */
+  get mayReplaceChild(): boolean {
+    return this.#children.size + this.#names.size > 0;
+  }
+
+  /** The mock of the child `APP` or `APP.WORKFLOW`, if it has one. */
+  ofChild(name: string): Exclude<Mock, typeof real> | undefined {
+    const app = this.apps.find((it) => it.name === name);
+    const [only, other] = app?.roles.size === 0 ? app.workflows.values() : [];
+    const ofOnly = only !== undefined && other === undefined ? this.#children.get(only.name) : undefined;
+    const mock = this.#children.get(name) ?? ofOnly ?? (this.#names.has(name) ? this.#mocks.get(name) : undefined);
+    (mock === undefined ? this.#realChildren : this.#used).add(name);
+    return mock === real ? undefined : mock;
+  }
+
+  /** Follows a test. A short name is a step's, so the real child has run in spite of it. */
+  checkChildren(): void {
+    for (const name of this.#realChildren) {
+      const short = name.replace(/^.*\./, "");
+      if (!this.#names.has(short) || this.#used.has(short) || this.#mocks.get(short) === real || isDeclared(short)) continue;
+      throw new UnmockedStep(`the mock "${short}" matched no step; to mock the child, name it "${name}", or pass its workflow`);
+    }
   }
 
   /** A mock may be unused because the session took another branch. */

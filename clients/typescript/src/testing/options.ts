@@ -45,9 +45,10 @@ export interface Outcome {
 export interface TestOptions {
   /**
    * Functions that run in place of steps, by name. A compensation goes by its own name or "compensate STEP", and a lookup
-   * by "look up STEP". The keys of a `Map` may also be functions of `step`.
+   * by "look up STEP". The keys of a `Map` may also be functions of `step`. The key of a child is its workflow, its app or
+   * its full name, such as "shop.refund", and its mock gets the input.
    */
-  steps?: Readonly<Record<string, Mock>> | ReadonlyMap<string | ((...values: never[]) => unknown), Mock>;
+  steps?: Readonly<Record<string, Mock>> | ReadonlyMap<string | App | ((...values: never[]) => unknown), Mock>;
   /** Throws `UnmockedStep` instead of running a step, compensation or lookup that `steps` does not list. */
   strictMocks?: boolean;
   /** A list, or payloads by name. */

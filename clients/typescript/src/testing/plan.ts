@@ -10,6 +10,7 @@ import { milliseconds } from "../durations.js";
 import { UsageError } from "../errors.js";
 import { checkSizes } from "../flow.js";
 import { type Manifest, protocolDirectory } from "../manifest.js";
+import { standIn } from "./children.js";
 import type { Cluster } from "./cluster.js";
 import { Mocks } from "./mocks.js";
 import type { ScriptedSignal, TestOptions } from "./options.js";
@@ -63,8 +64,9 @@ export class Plan {
     this.state = state;
     this.check = check;
     this.needsOutcomes = cancel !== undefined || check !== undefined || !this.cast.isEmpty;
-    this.manifests = new Map([target, ...this.services, ...apps].map((it) => it.parent ?? it).map((app) => [app, describe(app)]));
-    this.mocks = new Mocks(steps, strictMocks === true, [...this.manifests.keys()]);
+    const tested = [...new Set([target, ...this.services, ...apps].map((it) => it.parent ?? it))];
+    this.mocks = new Mocks(steps, strictMocks === true, tested);
+    this.manifests = new Map([...tested, ...(this.mocks.mayReplaceChild ? [standIn(this.mocks)] : [])].map((app) => [app, describe(app)]));
     const [only, other] = target.workflows.values();
     this.#search = {
       app: (target.roles.size === 0 && only !== undefined && other === undefined ? only : target).name,

@@ -40,7 +40,9 @@ export async function execute(plan: Plan): Promise<Report> {
   const release = containRejections();
   try {
     plan.send(cluster);
-    return await search(plan, cluster);
+    const report = await search(plan, cluster);
+    plan.mocks.checkChildren();
+    return report;
   } finally {
     plan.mocks.warnOfMisspellings();
     await cluster.close();

@@ -8,6 +8,7 @@ import { NO_VALUE } from "../codecs/envelope.js";
 import { Host } from "../worker/host.js";
 import { directLate } from "../worker/steps/late.js";
 import type { FromWorker, ToWorker } from "../worker/transport/frames.js";
+import { STAND_IN, redirect } from "./children.js";
 import type { Cluster, Directive, Frame } from "./cluster.js";
 import type { Plan } from "./plan.js";
 
@@ -92,12 +93,12 @@ export class Session {
   #createHost(app: App): Host {
     const write = (id: bigint, header: FromWorker, payload = NO_VALUE): void => {
       if (header.type === "log") this.warnings.push(header.text);
-      else if (this.#instances.has(id)) this.#outbox.push({ id, header, payload });
+      else if (this.#instances.has(id)) this.#outbox.push({ id, ...redirect(this.plan.mocks, header, payload) });
       this.#wake?.();
     };
     return new Host(app, write, {
       state: this.plan.state,
-      mock: (effect) => this.plan.mocks.find(effect),
+      mock: (effect) => (app.name === STAND_IN ? undefined : this.plan.mocks.find(effect)),
       onRoleError: (id, error) => {
         const role = this.#instances.get(id)?.role;
         if (role !== undefined) this.errors.set(role, error);

@@ -38,6 +38,7 @@ import { Compensations } from "./steps/compensations.js";
 import type { Environment } from "./steps/environment.js";
 import { Forecast } from "./steps/forecast.js";
 import { settlingStep } from "./steps/ledger.js";
+import { GUARDS_LIMITS } from "./steps/nested-limits.js";
 import { Observation } from "./steps/observation.js";
 import type { StepPlan } from "./steps/plan.js";
 import { type Sources, scope } from "./steps/scope.js";
@@ -385,6 +386,7 @@ export class Instance implements Caller {
     // Emptying the list releases the buffers that its frames were read into.
     this.compensations.adopt(adopted.splice(0));
     this.checkpoints.followEdition();
+    if (!hasRun && this.app.limits.size > 0) this.memos.putLasting(GUARDS_LIMITS, "");
     const settle = this.start.ledger?.settle;
     const isFirstRun = this.start.incarnation === 1 && !hasRun;
     const neverStarts = this.start.stopping && isFirstRun;

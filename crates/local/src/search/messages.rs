@@ -40,7 +40,19 @@ pub(super) enum Request {
         refusal: Option<String>,
         /// An instance that has to crash now, in addition to the planned crash.
         crash: Option<u64>,
+        #[serde(default)]
+        timers: Timers,
     },
+}
+
+/// The earliest timers that roles have set in their own event loop, in simulated time since the start.
+#[derive(Clone, Copy, Default, Deserialize)]
+pub(super) struct Timers {
+    pub(super) timeout_ms: Option<u64>,
+    /// It stops the time only on the way to something else. Otherwise a task that never ends would hide a deadlock.
+    pub(super) sleep_ms: Option<u64>,
+    /// Every role waits only for frames or for such a timeout.
+    pub(super) is_quiet: bool,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -217,6 +229,8 @@ pub(super) enum Directive<'a> {
     /// The test waits up to `wait_ms` for a frame, and lets its roles run until they block. It then sends all their frames, and the
     /// states of these instances.
     Poll { instances: &'a [u64], wait_ms: u64 },
+    /// The simulated time has passed. Only a test with [`Background`] gets it, and fires the [`Timers`] that are due.
+    Advanced { elapsed_ms: u64 },
     /// The body is the payload of a message that a played role has received. Those of a `compute` or an `outcome` precede it.
     Received { role: &'a str, sender: &'a str, label: &'a str, content_type: &'a str },
     /// The test calls the function that it has for this role or family and label.

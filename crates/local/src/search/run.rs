@@ -18,7 +18,7 @@ use super::branches::Trails;
 use super::cast::{self, Cast, Stage};
 use super::faults::{Fault, Kind};
 use super::link::{Incoming, Link, unreadable};
-use super::messages::{Crash, Directive, Request, State};
+use super::messages::{Crash, Directive, Request, State, Timers};
 use super::parts::Script;
 use super::plan::{Plan, Scripted};
 use super::players::{Player, Players, Wait};
@@ -85,6 +85,7 @@ pub(super) struct Run<'a> {
     /// The signals that may be sent a second time.
     spare_answers: Vec<&'a Scripted>,
     cancel_after_ms: Option<u64>,
+    timers: Timers,
     waits_at_timeout: String,
 }
 
@@ -114,6 +115,7 @@ impl<'a> Run<'a> {
             unsent: plan.signals.iter().collect(),
             spare_answers: plan.signals.iter().filter(|signal| signal.role.is_none()).collect(),
             cancel_after_ms: plan.options.cancel_after_ms,
+            timers: Timers::default(),
             waits_at_timeout: String::new(),
         })
     }
@@ -229,7 +231,8 @@ impl<'a> Run<'a> {
                     }
                     _ => players.queue_outgoing(frame),
                 },
-                Incoming::Request(Request::Polled { states, refusal, crash }, _) => {
+                Incoming::Request(Request::Polled { states, refusal, crash, timers }, _) => {
+                    self.timers = timers;
                     for (at, state) in asked.iter().zip(states) {
                         players.all[*at].state = state;
                     }
@@ -267,7 +270,7 @@ impl<'a> Run<'a> {
     fn yields(&self, at: usize) -> bool {
         let Outcome { players, attempts, restless, .. } = &self.outcome;
         let player = &players.all[at];
-        !player.is_busy() || attempts.has(player.instance) || restless.contains(&player.family)
+        !player.is_busy() || attempts.has(player.instance) || restless.contains(&player.family) || self.timers.is_quiet
     }
 
     fn take_turn(&mut self, at: usize) -> Result<(), Fault> {
@@ -501,12 +504,15 @@ impl<'a> Run<'a> {
             self.settle()?;
             return Ok(true);
         }
-        let next_ms = self.next_ms();
+        // Steps take real time, and so do the timers that run beside them.
+        let timers = if self.outcome.attempts.is_empty() { self.timers } else { Timers::default() };
+        let next_ms = self.next_ms().into_iter().chain(timers.timeout_ms).min();
         let is_stuck = next_ms.or(self.cancel_after_ms).is_none();
         let limit = options.background.map_or(0, |limits| if is_stuck { limits.deadlock } else { limits.skip });
-        if polls < limit && self.outcome.players.all.iter().any(Player::is_busy) {
+        if polls < limit && !timers.is_quiet && self.outcome.players.all.iter().any(Player::is_busy) {
             return Ok(false);
         }
+        let next_ms = next_ms.into_iter().chain(timers.sleep_ms.filter(|_| !is_stuck)).min();
         if let Some(cancel_ms) =
             self.cancel_after_ms.take_if(|cancel_ms| next_ms.is_none_or(|next_ms| *cancel_ms < next_ms))
         {
@@ -545,6 +551,10 @@ impl<'a> Run<'a> {
             self.waits_at_timeout = self.describe_waits();
         }
         self.outcome.elapsed_ms = self.outcome.elapsed_ms.max(to_ms);
+        if self.plan.options.background.is_some() {
+            self.link.direct(&Directive::Advanced { elapsed_ms: self.outcome.elapsed_ms });
+            self.timers = Timers::default();
+        }
         self.world.advance(EntryTime(self.plan.options.start_ms.saturating_add(to_ms)));
         self.settle()
     }

@@ -56,6 +56,8 @@ class Resources:
         """A digest of the app's source, which only an attached worker has to tell the agent."""
         self.mocks: Mocks | None = None
         """Is set in a test."""
+        self.on_timer: Callable[[Any, Any, bool], None] | None = None
+        """In a test, gets the run and the handle of each timer that a role sets, and whether it is a sleep."""
         self.has_injected_crash = False
         """A test has crashed an instance, which the agent does not announce as a recovery."""
 

@@ -24,6 +24,7 @@ class Call:
     __slots__ = (
         "__dict__", "__weakref__", "_is_partial", "answer", "arguments", "compensates", "compensation", "context",
         "execution", "follows_crash", "function", "grace", "has_read_key", "has_small_arguments", "idempotent",
+        "counts_for_limits",
         "is_abandoned", "is_declared", "is_marker", "is_optional", "is_untracked", "key", "keywords", "limit_field", "name",
         "origin", "place", "reading", "readonly", "retry", "run", "settles", "shares_objects", "timeout", "unknown",
         "varies", "was_interrupted",
@@ -81,6 +82,8 @@ class Call:
         """It is a compensation with the role's own objects, so the next compensation sees its changes."""
         self.execution = ""
         """Tells this call from one with the same key that a rollback has displaced."""
+        self.counts_for_limits = False
+        """The role has requested it, unlike a compensation."""
         self.limit_field = ""
         """The part of the `step` frame that names its limit."""
         self.grace: float | None = None

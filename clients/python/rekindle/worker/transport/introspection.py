@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 import math
 import sys
 from collections.abc import Callable, Collection, Iterator
@@ -111,6 +112,18 @@ def callback_context(frame: FrameType) -> Context | None:
 def with_timers(loop: Any, owner: ContextVar[T], until: float = math.inf) -> set[T]:
     """The owners that wait for a timer of the loop, as in `asyncio.sleep` and `asyncio.wait_for`."""
     return {handle._context.get(owner) for handle in loop._scheduled if not handle.cancelled() and handle.when() <= until}
+
+
+def is_scheduled(handle: Any) -> bool:
+    """Whether a timer still waits for its time."""
+    return bool(handle._scheduled) and not handle.cancelled()
+
+
+def hasten(loop: Any, handles: Collection[Any]) -> None:
+    """Makes timers due now, in this order."""
+    for position, handle in enumerate(handles, -len(handles)):
+        handle._when = position
+    heapq.heapify(loop._scheduled)
 
 
 def awaited_by(task: Any) -> object:

@@ -150,3 +150,34 @@ async fn a_step_sees_the_nearest_timeout() -> Result {
     assert_eq!((report.result, remaining_time()), ([Some(24), Some(72), Some(72)], None));
     Ok(())
 }
+
+#[tokio::test]
+async fn a_mock_replaces_a_child_whose_code_the_test_does_not_have() -> Result {
+    let ticket = || solo::<u32>(async |ctx: Context| Ok(ctx.child("billing.refund", &5).call::<u32>().await?));
+    let doubled = ticket().mock("billing.refund", async |cents: u32| Ok(2 * cents));
+    assert_eq!(doubled.strict_mocks().crash_everywhere().run().await?, 10);
+    let refused = ticket().mock("billing.refund", |_: u32| ready(Result::<u32>::Err("no funds".into())));
+    assert_fails(refused.run().await, ErrorKind::Failed, "no funds");
+    let misnamed = ticket().mock("refund", async |cents: u32| Ok(cents));
+    assert_fails(misnamed.run().await, ErrorKind::UnmockedStep, "name it `billing.refund`");
+    Ok(())
+}
+
+#[rekindle_sdk::step(limit = "provider")]
+async fn pay() -> Result<String> {
+    Ok("paid".to_owned())
+}
+
+#[tokio::test]
+async fn a_limited_step_is_refused_inside_a_step_without_its_limit() -> Result {
+    let role = async |ctx: Context| {
+        let refusal = ctx.step("all", pay).await.unwrap_or_else(|error| error.to_string());
+        Ok([refusal, ctx.step("all", pay).limit("provider").await?, ctx.run(PAY, ()).await?])
+    };
+    let app = App::without_protocol("app").limit("provider", rekindle_sdk::Limit::default().concurrent(1));
+    let test = Test::new(app.workflow("main", role), Workflow::<(), [String; 3]>::new("app.main"), &());
+    let [refusal, counted, direct] = test.run().await?;
+    assert!(refusal.contains("give `all` the limit `provider`"), "{refusal}");
+    assert_eq!([counted, direct], ["paid", "paid"]);
+    Ok(())
+}

@@ -18,6 +18,8 @@ export interface Running {
   readonly isCancelled: boolean;
   readonly remainingMs: number | undefined;
   readonly pulse: Pulse;
+  /** Precedes its plain call of a step that has a limit. */
+  checkNested(step: string, limit: string): void;
 }
 
 /** The step functions that an instance must wait for. */

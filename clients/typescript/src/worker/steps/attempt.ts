@@ -28,6 +28,7 @@ import type { Effect, Environment } from "./environment.js";
 import { reportLate } from "./late.js";
 import { causeOf, releasedOutcome } from "./misses.js";
 import { Observation } from "./observation.js";
+import { checkNestedLimit } from "./nested-limits.js";
 import type { StepPlan } from "./plan.js";
 import { preview } from "./previews.js";
 import { Pulse } from "./pulse.js";
@@ -89,6 +90,12 @@ export class RunningAttempt implements Running {
 
   get step(): string {
     return this.plan.name;
+  }
+
+  checkNested(step: string, limit: string): void {
+    const { compensates, settles } = this.plan;
+    // Undoing never waits for a permit.
+    if (compensates === undefined && settles === undefined && !this.#isUndoing) checkNestedLimit(this.instance, this.plan, step, limit);
   }
 
   get shownNumber(): number {
