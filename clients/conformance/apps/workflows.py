@@ -44,6 +44,15 @@ async def named(ctx: rekindle.Context) -> list[str]:
 
 
 @app.workflow
+async def reminder(ctx: rekindle.Context) -> list[int | None]:
+    callback = ctx.callback(int, web=True)
+    await ctx.publish(callback.url)
+    answers = [await callback.wait(0.01), await callback.wait(0.01), await callback.wait("1h")]
+    await ctx.signal("end")
+    return answers
+
+
+@app.workflow
 async def refund(ctx: rekindle.Context, directory: str) -> list[object]:
     ctx.label("kind", "refund")
     callback = ctx.callback(int)

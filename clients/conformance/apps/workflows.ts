@@ -57,6 +57,15 @@ app.workflow("webhook", async (ctx) => {
   return [await callback.wait(), callback.request?.body.length];
 });
 
+app.workflow("reminder", async (ctx) => {
+  const callback = ctx.callback({ parse: integer, web: true });
+  await ctx.publish(callback.url);
+  const answers = [];
+  for (const timeout of [10, 10, 3_600_000]) answers.push((await callback.wait({ timeout })) ?? null);
+  await ctx.signal("end");
+  return answers;
+});
+
 app.workflow("named", async (ctx) => {
   const before = ctx.session;
   await ctx.step("one", () => 0, { idempotent: true });

@@ -28,6 +28,15 @@ def test_a_callback_a_child_and_an_approval_survive_a_crash(cluster, app, tmp_pa
     assert (tmp_path / "crashed").exists() and handle.query() == url
 
 
+def test_a_link_takes_an_answer_in_a_wait_that_follows_a_timeout(cluster, app):
+    handle = cluster.admin.start(f"{app}.reminder")
+    until(lambda: (info := handle.status()) == "waiting" and [it.number for it in info.questions] == [3])
+    post(handle.query(), b"21")
+    until(lambda: (info := handle.status()) == "waiting" and [it.label for it in info.questions] == ["end"])
+    handle.send("end")
+    assert result(handle) == [None, None, 21]
+
+
 def test_an_entity_replies_once_across_an_eviction(cluster, app):
     handle = cluster.admin.start(f"{app}.counter", signal=("add", 1))
     assert handle.request("add", 2, idempotency_key="first", timeout=TIMEOUT) == 3

@@ -32,6 +32,7 @@ _PROMPT_CHARACTERS = 1000
 _SCALARS = (None, bool, int, float, str)
 """Their names are all that a form needs."""
 _REMEMBERED_TOKENS = 256
+_REOPENED = "reopened/"
 _MAX_TIMEOUT_MS = 1 << 50
 _UNSET: Any = object()
 
@@ -108,14 +109,26 @@ class Callback(Generic[T]):
         self._address, self._token, self.path = address, address.token, address.path
         run.tokens = (*run.tokens, self._token)[-_REMEMBERED_TOKENS:]
         self._value: Any = _UNSET
-        self._is_open = True
-        run.checkpoint.holds += 1
-        if run.is_extended:
-            form = callbacks.form(type, prompt and printable(prompt))
-            expected = {"type": "expect", "name": self._token, "callback": True, "web": web, "form": form}
-            run.link.write(json.dumps(expected))
+        self._prompt, self._has_timed_out = prompt, False
+        self._open()
         header = {"type": "callback", "token": self._token, "public_url": address.base}
         run.link.write(json.dumps(header | {"key": address.key} if run.has_ledger else header))
+
+    def _open(self) -> None:
+        self._is_open = True
+        self._run.checkpoint.holds += 1
+        if self._run.is_extended:
+            form = callbacks.form(self._type, self._prompt and printable(self._prompt))
+            expected = {"type": "expect", "name": self._token, "callback": True, "web": self._is_web, "form": form}
+            self._run.link.write(json.dumps(expected))
+
+    def _may_reopen(self) -> bool:
+        """In the journals of release 0.8.0 and earlier, a wait after a timeout has no event, because it returned at once."""
+        memos, key = self._run.memos, _REOPENED + self._address.key
+        if memos.get(key) is None and not (memos.is_supported and self._run.recorded.has_passed_events):
+            return False
+        memos.put(key, "")
+        return True
 
     @property
     def url(self) -> str:
@@ -133,17 +146,23 @@ class Callback(Generic[T]):
     @overload
     async def wait(self, timeout: Duration | datetime | None, *, default: D) -> T | D: ...
     async def wait(self, timeout: Duration | datetime | None = None, *, default: Any = None) -> Any:
-        """Returns the body of the POST. After `timeout`, closes the callback and returns `default`.
+        """Returns the body of the POST. After `timeout`, returns `default`, and the URL is invalid until the next wait.
 
         A body of the wrong type is logged as a warning, and the URL can be used again.
         """
+        if self._has_timed_out and self._may_reopen():
+            self._has_timed_out = False
+            self._open()
         if self._is_open:
             judge = self._judge if self._is_web else None
             wait = self._context._next_signal
             received = await wait("callback", self._token, self._type, timeout, _UNSET, judge=judge)
             if received is not None:
                 self._value = received[1]
-            self.close()
+            self._has_timed_out = received is None and self._is_open
+            # A replay must not close the URL on its way to a later wait, which may have its answer by now.
+            is_reopened = self._has_timed_out and self._run.memos.get(_REOPENED + self._address.key) is not None
+            self._close(tells_agent=not (is_reopened and self._run.recorded.awaits("signal/callback", self._run.progress)))
         return default if self._value is _UNSET else self._value
 
     async def _judge(self, number: int, content_type: str, body: codecs.Body) -> tuple[int, Any] | None:
@@ -172,12 +191,16 @@ class Callback(Generic[T]):
         return None if verdict else f"returned {verdict!r}"
 
     def close(self) -> None:
-        """Makes the URL invalid."""
+        """Makes the URL invalid for good."""
+        self._has_timed_out = False
+        self._close(tells_agent=True)
+
+    def _close(self, tells_agent: bool) -> None:
         if self._is_open:
             self._is_open = False
             self._run.checkpoint.holds -= 1
             self._run.inbox.take(self._token)
-            if self._value is _UNSET and not self._run.link.is_closed:
+            if tells_agent and self._value is _UNSET and not self._run.link.is_closed:
                 self._run.link.write(json.dumps({"type": "callback", "token": self._token, "closed": True}))
 
     def __await__(self) -> Generator[Any, None, T]:

@@ -72,10 +72,10 @@ export interface Callback<T = unknown> {
   readonly path: string;
   /** Set once a web callback has been received over its URL. */
   readonly request?: CallbackRequest;
-  /** Returns the body of the POST. A timeout closes the callback. */
+  /** Returns the body of the POST. After a timeout, the URL is invalid until the next wait. */
   wait(options: WaitOptions & Timed): Promise<T | undefined>;
   wait(options?: WaitOptions): Promise<T>;
-  /** Makes the URL invalid. */
+  /** Makes the URL invalid for good. */
   close(): void;
 }
 

@@ -16,6 +16,7 @@ pub(crate) async fn main() -> ExitCode {
         .workflow("refund", refund)
         .workflow("named", named)
         .workflow("hook", hook)
+        .workflow("reminder", reminder)
         .add_workflow(App::without_protocol("blocking").max_concurrent_per_key(1).role("blocking", blocking))
         .add_workflow(App::without_protocol("counter").role_with(
             "counter",
@@ -62,6 +63,17 @@ async fn counter(ctx: Context) -> Result<i64> {
         total += add.payload;
         add.reply(&total)?;
     }
+}
+
+async fn reminder(ctx: Context) -> Result<Vec<Option<i64>>> {
+    let mut callback = ctx.web_callback(Web::default())?;
+    ctx.publish(&callback.url()?).await?;
+    let mut answers = Vec::new();
+    for timeout_ms in [10, 10, 3_600_000] {
+        answers.push(callback.wait(Duration::from_millis(timeout_ms)).await?);
+    }
+    ctx.signal("end").receive::<()>().await?;
+    Ok(answers)
 }
 
 async fn hook(ctx: Context) -> Result<i64> {

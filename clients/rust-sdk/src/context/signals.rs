@@ -349,16 +349,34 @@ impl<T: Decode> Callback<T> {
 
     /// Returns the body of the POST.
     pub async fn receive(mut self) -> Result<T, Error> {
+        self.check_unused()?;
         let value = self.signal().receive().await?;
         self.is_used = true;
         Ok(value)
     }
 
-    /// Returns the body of the POST, or `None` after a durable timeout.
+    /// Returns the body of the POST, or `None` after a durable timeout, which makes the URL invalid.
     pub async fn receive_within(mut self, timeout: Duration) -> Result<Option<T>, Error> {
+        self.wait(timeout).await
+    }
+
+    /// Like [`receive_within`](Self::receive_within), but the URL stays valid after a timeout, so the role can send a reminder and
+    /// wait again.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] if an earlier call has returned the body.
+    pub async fn wait(&mut self, timeout: Duration) -> Result<Option<T>, Error> {
+        self.check_unused()?;
         let value = self.signal().receive_within(timeout).await?;
         self.is_used = value.is_some();
         Ok(value)
+    }
+
+    fn check_unused(&self) -> Result<(), Error> {
+        if self.is_used {
+            return Err(Error::new(ErrorKind::Usage, "the callback has been received\nhint: open another one"));
+        }
+        Ok(())
     }
 
     fn signal(&self) -> Signal<'_> {

@@ -60,6 +60,10 @@ class Recorded:
         """Whether a request of this name may be among those that are still to be repeated."""
         return self.answers > 0 or any(f"/{name}/" in key for key in self._keys)
 
+    def awaits(self, name: str, progress: Progress) -> bool:
+        """Whether the role has yet to repeat a request of this name that was open."""
+        return any(f"/{name}/" in key and not progress.has_passed(key) for key in self._keys)
+
     @property
     def has_passed_events(self) -> bool:
         """Whether at most open requests remain."""

@@ -72,25 +72,44 @@ export class RoleSignals implements Signals {
     progress.noteCall();
     const address = newAddress(instance);
     const { key, token, base, path } = address;
-    let isOpen = true;
+    const { memos, backlog } = instance;
+    const reopened = `reopened/${key}`;
+    let state: "open" | "timed out" | "closed";
     let received: Accepted<T> | undefined;
-    const release = instance.checkpoints.hold();
-    if (start.ledger?.extended) instance.link.write({ type: "expect", name: token, callback: true, web, type_name: "", form });
-    instance.link.write({ type: "callback", token, key: start.ledger && key, public_url: base });
-    instance.waits.inbox.tokens.add(token);
-    const close = (): void => {
-      if (!isOpen) return;
-      isOpen = false;
+    let release: () => void;
+    const open = (): void => {
+      state = "open";
+      release = instance.checkpoints.hold();
+      if (start.ledger?.extended) instance.link.write({ type: "expect", name: token, callback: true, web, type_name: "", form });
+      instance.waits.inbox.tokens.add(token);
+    };
+    const end = (next: typeof state, tellsAgent: boolean): void => {
+      const wasOpen = state === "open";
+      if (state !== "closed") state = next;
+      if (!wasOpen) return;
       release();
       instance.waits.inbox.take(token);
       instance.waits.inbox.tokens.delete(token);
-      if (received === undefined && !instance.gate.isClosed) instance.link.write({ type: "callback", token, closed: true });
+      if (tellsAgent && !instance.gate.isClosed) instance.link.write({ type: "callback", token, closed: true });
     };
+    const close = (): void => end("closed", true);
     const wait = async (options: WaitOptions & Partial<Timed> = {}): Promise<T> => {
-      if (isOpen) received = await this.#next("callback", token, { ...options, parse, web, verify });
-      close();
+      const wasReopened = memos.get(reopened) !== undefined;
+      // In the journals of release 0.8.0 and earlier, a wait after a timeout has no event, because it returned at once.
+      if (state === "timed out" && (wasReopened || (memos.isSupported && backlog.hasPassedEvents))) {
+        memos.put(reopened, "");
+        open();
+      }
+      if (state === "open") {
+        received = await this.#next("callback", token, { ...options, parse, web, verify });
+        // A replay must not close the URL on its way to a later wait, which may have its answer by now.
+        if (received === undefined) end("timed out", !(wasReopened && backlog.awaits("signal/callback")));
+        else end("closed", false);
+      }
       return received?.value as T;
     };
+    open();
+    instance.link.write({ type: "callback", token, key: start.ledger && key, public_url: base });
     const callback: Callback<T> = {
       get url() {
         return urlOf(address);

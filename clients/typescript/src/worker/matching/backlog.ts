@@ -28,7 +28,17 @@ export class Backlog {
 
   isOutstanding(round: number): boolean {
     const isOpen = [...this.#keys].some((key) => parseInt(key) >= round);
-    return isOpen || this.#answers > 0 || this.#sends > 0 || this.#outputs > 0;
+    return isOpen || !this.hasPassedEvents;
+  }
+
+  /** Whether at most open requests remain. */
+  get hasPassedEvents(): boolean {
+    return this.#answers <= 0 && this.#sends <= 0 && this.#outputs <= 0;
+  }
+
+  /** Whether the role has yet to repeat a request of this name that was open. */
+  awaits(name: string): boolean {
+    return [...this.#keys].some((key) => key.includes(`/${name}/`));
   }
 
   noteFrame(type: string): void {
