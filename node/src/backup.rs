@@ -125,6 +125,11 @@ pub struct Restored {
     pub from: Contents,
     /// Whether its sessions and schedules are paused.
     pub paused: bool,
+    /// The apps and names of the schedules that had no pause before.
+    pub paused_schedules: Vec<(String, String)>,
+    /// Whether it has unfinished sessions of deployment files, which have no labels.
+    #[serde(skip)]
+    pub has_deployments: bool,
 }
 
 /// Why a cluster cannot be restored from a file.
@@ -138,10 +143,8 @@ pub enum BackupError {
         /// Why the file cannot be used.
         reason: String,
     },
-    /// The state is from a feature level at which its sessions or schedules cannot be paused.
-    #[error(
-        "the state cannot be paused: {0}\nhint: omit --paused, and start no agent until you have checked the sessions"
-    )]
+    /// A session or a schedule of the state has rejected its pause.
+    #[error("the state cannot be paused: {0}")]
     Pause(String),
     /// The directory cannot be used for the new node.
     #[error(transparent)]
@@ -185,15 +188,23 @@ impl Restoration {
         data_dir::check_cluster(&cluster)?;
         data_dir::check_unused(folder)?;
         let identity = ClusterIdentity::random();
-        let restored =
-            Restored { node: state.last_node().0 + 1, cluster, identity: identity.to_string(), from, paused: false };
+        let restored = Restored {
+            node: state.last_node().0 + 1,
+            cluster,
+            identity: identity.to_string(),
+            from,
+            paused: false,
+            paused_schedules: Vec::new(),
+            has_deployments: state.sessions().any(|session| !session.has_ended()),
+        };
         Ok(Restoration { restored, identity, state, history, source: None, folder: folder.to_owned() })
     }
 
     /// Makes the cluster start with every session and schedule paused.
     pub fn pause(&mut self) -> Result<(), BackupError> {
-        self.state
-            .pause_everything(NodeId(self.restored.node))
+        self.restored.paused_schedules = self
+            .state
+            .pause_everything(NodeId(self.restored.node), &self.restored.from.saved_at())
             .map_err(|error| BackupError::Pause(error.to_string()))?;
         self.restored.paused = true;
         Ok(())

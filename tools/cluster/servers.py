@@ -34,8 +34,7 @@ class Cluster(Commands):
         directory: Holds `NAME.log` for each process, `nNUMBER/` for each node and `NAME/` for each agent.
         agents: The names of the first agents.
         secure: Requires TLS, and the secret in `tls/secret` or a token.
-        snapshot: A backup from which the only node is restored.
-        restore_flags: Further flags for that restore.
+        snapshot: A backup from which the only node is restored. Its sessions are paused until `resume_restored`.
         blobs: The directory of the agents' blob store.
         timing: The nodes' flags for leases and elections. Benchmarks pass none, to measure the defaults.
         program: A binary other than the one under test.
@@ -49,7 +48,6 @@ class Cluster(Commands):
         agents: Sequence[str] = ("agent",),
         secure: bool = False,
         snapshot: Path | None = None,
-        restore_flags: Sequence[str] = (),
         blobs: Path | None = None,
         node_flags: Sequence[str] = (),
         timing: Sequence[str] = _TOLERANT_TIMING,
@@ -66,7 +64,7 @@ class Cluster(Commands):
         self.processes: dict[Name, subprocess.Popen[bytes]] = {}
         self._first_agents = agents
         self._snapshot = snapshot
-        self._restore_flags = restore_flags
+        self.restore_output = ""
         self._timing = timing
         self._offloading = _OFFLOAD_EVERY_WAIT if program is None and timing else ()
 
@@ -96,7 +94,12 @@ class Cluster(Commands):
     def start_printed_node(self, name: Name, printed: str) -> None:
         """Starts a node with the command that `cluster snapshot restore` or `cluster rebuild` printed."""
         flags = re.findall(r"rekindle node start (.*)", printed)[0]
+        self.restore_output = printed
         self._serve(name, "node", *flags.split(), *self._timing)
+
+    def resume_restored(self, *flags: Argument) -> None:
+        """Resumes the sessions with the command that the restore printed."""
+        self.cli("session", "resume", *re.findall(r"rekindle session resume (.*)", self.restore_output)[0].split(), *flags)
 
     def start_agent(self, name: str = "agent", *flags: Argument, listen: str = "127.0.0.1:0") -> None:
         """Starts an agent. If it has run before, its earlier lease ends when it attaches."""
@@ -180,7 +183,7 @@ class Cluster(Commands):
             self.environment["REKINDLE_SECRET_FILE"] = str(self.directory / "tls" / "secret")
             self.environment["REKINDLE_TLS_DIR"] = str(self.directory / "tls" / "client")
         if self._snapshot:
-            target = ["--data-dir", "restored", "--at", *self.endpoints, *self._blob_flags(), *self._restore_flags]
+            target = ["--data-dir", "restored", "--at", *self.endpoints, *self._blob_flags()]
             printed = self.cli("cluster", "snapshot", "restore", self._snapshot, *target).stdout
             self.start_printed_node("restored", printed)
         else:

@@ -295,8 +295,8 @@ pub(crate) enum AppSession {
     Resolve(Box<super::repair::ResolveArgs>),
     /// Take a role of an app session back to before a step, with the roles that depend on it
     ///
-    /// The steps past that line are compensated if they can be, and run again. Other effects stay, and are listed as orphaned
-    /// steps. Outputs that were released stay too. Use --dry-run to see first what may happen twice. A paused session is resumed.
+    /// The steps past that line are compensated if they can be, and run again. Each other effect needs --confirm, and each
+    /// answer --keep or --ask-again. Without them, the command lists those and changes nothing. A paused session is resumed.
     #[command(mut_arg("dry_run", |flag| {
         flag.help("Print which roles would go back, how far and why, or with filters the matching sessions, and change nothing")
     }))]
@@ -333,12 +333,18 @@ pub(crate) struct Repair {
     /// Give the step this result instead of running it again, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", requires = "step", allow_negative_numbers = true)]
     pub(crate) result: Option<String>,
-    /// With --result: accept that this later effect stays and may happen twice; `output` stands for outputs. Repeatable
-    #[arg(long, value_name = "NAME", requires = "result")]
+    /// Accept that this effect past the line stays and may happen twice; `output` stands for outputs. Repeatable
+    #[arg(long, value_name = "NAME")]
     pub(crate) confirm: Vec<String>,
     /// A step past the line that you have undone yourself: it is not listed, and gets a new idempotency key. Repeatable
     #[arg(long, value_name = "NAME")]
     pub(crate) undone: Vec<String>,
+    /// A later signal that counts again, by its name or number; `callback` stands for a callback from before the step. Repeatable
+    #[arg(long, value_name = "NAME")]
+    pub(crate) keep: Vec<String>,
+    /// Such an answer that no longer counts. A later callback gets a new URL. Repeatable
+    #[arg(long, value_name = "NAME")]
+    pub(crate) ask_again: Vec<String>,
     /// Skip the trial that replays what remains of the session against the new code, and that decodes the result
     #[arg(long, requires = "trial")]
     pub(crate) force: bool,

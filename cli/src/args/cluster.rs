@@ -128,9 +128,9 @@ pub(crate) struct Rebuild {
     /// Rebuild even though changes stored only on the lost nodes are discarded
     #[arg(long)]
     pub(crate) accept_data_loss: bool,
-    /// Pause every session and schedule, so that no work is repeated until you resume it. The sessions of apps lose their timeouts
-    #[arg(long)]
-    pub(crate) paused: bool,
+    /// Has no effect: every session and schedule is paused
+    #[arg(long, hide = true)]
+    paused: bool,
 }
 
 /// `cluster snapshot`
@@ -173,8 +173,8 @@ pub(crate) enum SnapshotCommand {
         /// Name of the new cluster; by default the name of the old one
         #[arg(long)]
         cluster: Option<String>,
-        /// Pause every session and schedule, so that no work is repeated until you resume it. The sessions of apps lose their timeouts
-        #[arg(long)]
+        /// Has no effect: every session and schedule is paused
+        #[arg(long, hide = true)]
         paused: bool,
     },
 }

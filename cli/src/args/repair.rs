@@ -70,11 +70,14 @@ pub(crate) struct Answers {
     /// After the pause of a repair: this answer no longer counts; `callback` withdraws those URLs, and makes new ones. Repeatable
     #[arg(long, value_name = "NAME", conflicts_with_all = ["rollback", "accept_changes"])]
     pub(crate) ask_again: Vec<String>,
+    /// After the pause of a repair: accept that this step or child stays in effect, and may happen twice. Repeatable
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["rollback", "accept_changes"])]
+    pub(crate) confirm: Vec<String>,
 }
 
 impl Answers {
     pub(crate) fn is_given(&self) -> bool {
-        !self.keep.is_empty() || !self.ask_again.is_empty()
+        !self.keep.is_empty() || !self.ask_again.is_empty() || !self.confirm.is_empty()
     }
 
     pub(crate) fn action(&self) -> AppAction {

@@ -83,7 +83,7 @@ def test_a_rewind_and_its_dry_run_name_a_running_step(play, cluster):
     until(lambda: "debit" in scripts.names())
     dry_run = ("session", "rewind", handle.id, "--step=lock", "--dry-run")
     until(lambda: "debit" in [step["name"] for step in cluster.json(*dry_run)["plan"]["steps"]])
-    handle.rewind(step="lock")
+    handle.rewind(step="lock", confirm=["debit"])
     [rewind] = until(lambda: handle.status().rollbacks)
     (scripts.directory / "finish").touch()
     fates = {step.name: step.fate for step in rewind.steps}

@@ -80,7 +80,7 @@ def test_a_fork_renews_the_uuids_that_its_original_has_yet_to_draw(draws):
 def test_a_rewind_lists_the_compensated_step_whose_uuid_it_cannot_renew(draws):
     handle = draws.run("replaying", "draw book charge draw reserve wait")
     first = question(handle)
-    handle.rewind(step="book")
+    handle.rewind(step="book", confirm=["charge"])
     question(handle, first)
     handle.send("go", True)
     assert orphans(handle) == ["charge", "book"]

@@ -61,7 +61,7 @@ def test_a_rewind_names_the_delivered_callback_that_it_withdraws(scripts):
     handle = scripts.play("reserve:url book:url", "charge", crash="none")
     post(until(scripts.names)[0], b"1")
     until(lambda: len(scripts.names()) == 2)
-    plan = handle.rewind(step="reserve")
+    plan = handle.rewind(step="reserve", ask_again=["callback"])
     completes(handle)
     for rewind in (plan, *handle.status().rollbacks):
         assert [step.fate for step in rewind.steps if step.name == "callback"] == ["withdrawn"]

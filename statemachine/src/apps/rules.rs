@@ -55,8 +55,10 @@ impl ApplyContext<'_> {
             AppCommand::Signal(signal) => signals::signal(self, signal),
             AppCommand::Send { id, delivery } => signals::send(self, id, delivery),
             AppCommand::Callback { id, name, payload } => signals::call_back(self, id, name, payload),
-            AppCommand::ResumeUndone { id, undone } => undone::resume(self, id, undone, &<_>::default()),
-            AppCommand::ResumeRepair(request) => undone::resume(self, &request.id, &request.undone, &request.choices),
+            AppCommand::ResumeUndone { id, undone } => undone::resume(self, id, undone, (&<_>::default(), &[])),
+            AppCommand::ResumeRepair(request) => {
+                undone::resume(self, &request.id, &request.undone, (&request.choices, &request.confirmed))
+            }
             AppCommand::Control { id, action, reason } => control::control(self, id, *action, reason),
             AppCommand::Reshape { id, revision, network } => {
                 let generation = unfinished(self, id)?.generation;

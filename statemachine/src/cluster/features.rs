@@ -144,6 +144,10 @@ pub enum Feature {
     Transfers,
     /// The past of a waiting session can be on disk.
     Offloading,
+    /// A pause covers a session's attached descendants, a repair holds the children past its line, and a restored session starts paused.
+    Holds,
+    /// A rewind, and the resume of a repair, need an operator's choice for each effect that they repeat and each answer that they reuse.
+    ExplicitChoices,
 }
 
 impl Feature {
@@ -200,6 +204,7 @@ impl Feature {
             | Feature::GuardedRepairs
             | Feature::Offloading
             | Feature::Transfers => Level(11),
+            Feature::Holds | Feature::ExplicitChoices => Level(12),
         }
     }
 }

@@ -87,13 +87,14 @@ layout! {
         steps, past_steps, branches, recoveries, recovered, epoch_after_loss, log, bytes, spilled_bytes;
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
         traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set, binding if is_set,
-        deaths if is_set, grants if is_set, posts if is_set, provenance if is_set, has_unchecked_past if is_set;
+        deaths if is_set, grants if is_set, posts if is_set, provenance if is_set, has_unchecked_past if is_set,
+        holds if is_set;
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, labels, provenance, apps, steps,
         timers, flow, traces, version, bytes, spilled_bytes, binding,
         outgoing_signals: posts, has_unchecked_past,
-        lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
+        lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause, holds },
         placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants },
         signals: Signals { buffered: signals, count: signalled, inbox, successor },
         children: Children { parent, unfinished: children, refused: refused_children, dropped: dropped_children },
@@ -154,7 +155,13 @@ impl<'de> Deserialize<'de> for Workflow {
 /// Whether a command uses a feature.
 type Uses = fn(&AppCommand) -> bool;
 
-/// The features of level 11 that a command can need. They are tested before those of lower levels.
+/// The features of level 12 that a command can need. They are tested before those of lower levels.
+const LEVEL_12: &[(Feature, Uses)] = &[
+    (Feature::Holds, |command| matches!(command, AppCommand::Rewind(request) if request.rewind.uses_holds())),
+    (Feature::ExplicitChoices, AppCommand::uses_explicit_choices),
+];
+
+/// The same for level 11.
 const LEVEL_11: &[(Feature, Uses)] = &[
     (Feature::Offloading, |command| matches!(command, AppCommand::Offload(_) | AppCommand::MarkRecord { .. })),
     (Feature::Transfers, |command| matches!(command, AppCommand::Transfer(_))),
@@ -171,6 +178,13 @@ impl AppCommand {
             AppCommand::Move(command) => command.is_extended(),
             AppCommand::Restore(restore) => restore.saved.has_unchecked_past,
             _ => false,
+        }
+    }
+
+    fn uses_explicit_choices(&self) -> bool {
+        match self {
+            AppCommand::Rewind(request) => request.rewind.answers().is_some(),
+            command => matches!(command, AppCommand::ResumeRepair(request) if !request.confirmed.is_empty()),
         }
     }
 
@@ -237,7 +251,7 @@ impl AppCommand {
         if let AppCommand::Operate(_, command) = self {
             return std::cmp::max_by_key(command.needs(), Feature::Operations, |feature| feature.since());
         }
-        if let Some((feature, _)) = LEVEL_11.iter().find(|(_, uses)| uses(self)) {
+        if let Some((feature, _)) = LEVEL_12.iter().chain(LEVEL_11).find(|(_, uses)| uses(self)) {
             return *feature;
         }
         if let Some(feature) = self.level_10_feature() {

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::apps::model::{Action, AppCommand, AppEffect, ScheduleAction, ScheduleControl};
+use crate::apps::model::provenance::PAUSED_BY_RESTORE_LABEL;
+use crate::apps::model::{Action, AppCommand, AppEffect, ScheduleAction, ScheduleControl, SessionHead};
 use crate::apps::rules::lifecycle::postponement;
 use crate::apps::rules::operations;
-use crate::command::Command;
+use crate::deployment::rules::pause;
 use crate::ids::{AgentId, NodeId, SessionSecret};
 use crate::machine::StateMachine;
 use crate::reply::Rejection;
@@ -17,29 +18,36 @@ use crate::reply::Rejection;
 const PAUSE_REASON: &str = "restored from a backup: it may have got further since, and resuming repeats that work";
 
 impl StateMachine {
-    /// Pauses every session and schedule of a saved state. Fails if its feature level cannot express that.
-    pub fn pause_everything(&mut self, by: NodeId) -> Result<(), Rejection> {
-        let apps = self.state.apps.clone();
-        let deployments = self.sessions().filter(|session| !session.has_ended());
-        let mut commands: Vec<_> = deployments
-            .map(|session| Command::PauseSession { session: session.id.clone(), reason: PAUSE_REASON.to_owned() })
-            .collect();
+    /// Pauses every session and schedule of a state from the time `saved_at`. Returns the apps and names of the schedules that had no pause.
+    ///
+    /// It applies no entry, so it works at every feature level: all of them can store these pauses.
+    pub fn pause_everything(&mut self, by: NodeId, saved_at: &str) -> Result<Vec<(String, String)>, Rejection> {
+        let (meta, apps, mut schedules) = (self.meta(by), self.state.apps.clone(), Vec::new());
+        let deployments: Vec<_> = self.sessions().filter(|it| !it.has_ended()).map(|it| it.id.clone()).collect();
+        for id in &deployments {
+            self.on(meta, id, |ctx, session| pause::by_operator(ctx, session, PAUSE_REASON, &mut Vec::new()))?;
+        }
         for (name, app) in apps.apps() {
-            for schedule in app.ticks.keys().cloned() {
-                let control = ScheduleControl { app: name.clone(), schedule, action: ScheduleAction::Pause };
-                commands.push(Command::App(AppCommand::Schedule(Box::new(control))));
+            for (schedule, _) in app.ticks.iter().filter(|(_, last)| !last.is_paused()) {
+                let control =
+                    ScheduleControl { app: name.clone(), schedule: schedule.clone(), action: ScheduleAction::Pause };
+                self.apply_to_apps(0, &AppCommand::Schedule(Box::new(control)))?;
+                schedules.push((name.clone(), schedule.clone()));
             }
         }
-        for command in &commands {
-            self.execute(self.meta(by), 0, command, &mut Vec::new())?;
-        }
+        // Resuming the others would also accept whatever their own pauses ask.
+        let label = |session: &mut SessionHead| {
+            session.labels.insert(PAUSED_BY_RESTORE_LABEL.to_owned(), saved_at.to_owned());
+        };
+        self.state.apps.change_all(|session| session.lifecycle.pause.is_none(), label);
+        // A timeout overrides a pause, and would compensate a session that has completed since the backup.
+        let when = (self.state.level, self.app_time());
+        postponement::suspend_timeouts(&mut self.state.apps, &mut self.app_index, when);
         for session in apps.sessions() {
             let (id, reason) = (session.id.clone(), PAUSE_REASON.to_owned());
             self.apply_to_apps(0, &AppCommand::Control { id, action: Action::Pause, reason })?;
         }
-        // A timeout overrides a pause, and would compensate a session that has completed since the backup.
-        postponement::remove_timeouts(&mut self.state.apps, &mut self.app_index);
-        Ok(())
+        Ok(schedules)
     }
 
     /// Labels every unfinished session of an app with `saved_at`, the time of this state, and says so in its log and timeline.

@@ -42,6 +42,7 @@ pub struct BenchWaiting {
 #[derive(Clone, Copy)]
 enum Stage {
     Restore,
+    Resume,
     /// A restored session has a protocol of its own until it is upgraded.
     Upgrade,
     Assign,
@@ -69,6 +70,7 @@ impl Template {
         let copy = machine.apps().find_loaded(&id);
         Some(match stage {
             Stage::Restore => AppCommand::Restore(Box::new(Restore { id, ..self.restore.clone() })),
+            Stage::Resume => AppCommand::Control { id, action: Action::Resume, reason: String::new() },
             Stage::Upgrade => AppCommand::Control { id, action: Action::Upgrade, reason: String::new() },
             Stage::Assign => AppCommand::Wake { session: copy?.generation, host: Some(self.host.clone()) },
             Stage::Evict => {
@@ -92,7 +94,7 @@ pub(crate) fn run(args: &BenchWaiting) -> Result<ExitCode> {
     let (agent, instance, address) = (host.agent.clone(), host.instance, "127.0.0.1:1".to_owned());
     let mut registration =
         Some(Command::RegisterAgent { agent, instance, address, store: StoreId::NONE, traits: <_>::default() });
-    let stages = [Stage::Restore, Stage::Upgrade, Stage::Assign, Stage::Evict, Stage::Offload];
+    let stages = [Stage::Restore, Stage::Resume, Stage::Upgrade, Stage::Assign, Stage::Evict, Stage::Offload];
     let stages = &stages[..stages.len() - usize::from(!args.offload)];
     let mut steps = (0..args.sessions).flat_map(|number| stages.iter().map(move |stage| (number, *stage)));
     let (original, mut template, mut is_complete) = (SessionId(args.session.clone()), None, false);

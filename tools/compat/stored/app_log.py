@@ -249,7 +249,7 @@ def _protocols(cluster: Scratch, snapshot: Callable[[], None]) -> None:
     cluster.write("hold", "")
     app_sessions.create(cluster)
     cluster.query("session", "snapshot", "app-waiting", "saved.json")
-    cluster.query("session", "start", "--app=orders", "--session=app-restored", "--from=saved.json")
+    sessions.start(cluster, "orders", "app-restored", "--from=saved.json")
     cluster.query("session", "start", "--app=orders", "--session=app-delayed", "--delay=1h", "--label=tier=gold")
     cluster.query("session", "start", "--app=orders", "--session=app-late", "--input={}", "--session-timeout=2s")
     sessions.wait_for_status(cluster, "app-late", "timed_out")

@@ -61,7 +61,7 @@ def _repair(cluster: Scratch) -> None:
     first = sessions.wait_for_question(cluster, session)
     cluster.query("session", "repair", session, "--step=quote", "--result", json.dumps("less"), "--reason=a wrong rate")
     sessions.wait_for_status(cluster, session, "paused")
-    cluster.query("session", "resume", session)
+    sessions.confirm(cluster, "session", "resume", session)
     until(lambda: sessions.wait_for_question(cluster, session) > first, "the question after the repair")
     until(lambda: sessions.show(cluster, session).get("orphaned_steps"), "the first charge to be listed")
     cluster.query("session", "resolve", session, "--reason=refunded")

@@ -1,6 +1,7 @@
 """The commands with which recordings and checks drive app sessions."""
 
 import json
+import re
 import shutil
 from pathlib import Path
 from typing import Any
@@ -25,6 +26,15 @@ def deploy(cluster: Scratch, file: str, *flags: str) -> None:
 def start(cluster: Scratch, app: str, session: str, *flags: str) -> None:
     """Starts a session of an app or a workflow."""
     cluster.query("session", "start", "--app", app, "--session", session, *flags)
+    if any(flag.startswith("--from") for flag in flags) and show(cluster, session)["status"] == "paused":
+        cluster.query("session", "resume", session)
+
+
+def confirm(cluster: Scratch, *command: str) -> None:
+    """Runs a rewind or a resume. If it is refused, confirms the effects and keeps the answers that the refusal names."""
+    if (refusal := cluster.run(*command)).returncode != 0:
+        flags = re.findall(r"(--confirm|--keep) ([^\s`]+)", refusal.stderr)
+        cluster.query(*command, *(f"{flag}={name}" for flag, name in flags))
 
 
 def show(cluster: Scratch, session: str) -> dict[str, Any]:
@@ -61,7 +71,7 @@ def approve(cluster: Scratch, session: str) -> None:
 def rewind(cluster: Scratch, session: str, step: str) -> None:
     """Rewinds a session that has an open question, and waits until it asks again."""
     first = wait_for_question(cluster, session)
-    cluster.query("session", "rewind", session, f"--step={step}")
+    confirm(cluster, "session", "rewind", session, f"--step={step}")
     until(lambda: wait_for_question(cluster, session) > first, f"another question of `{session}`")
 
 

@@ -41,6 +41,7 @@ def write(commit: str, binary: Path) -> None:
             cluster.cli("cluster", "snapshot", "save", "backup", "--blobs=file:///none", "--allow-incomplete")
         cluster.cli("cluster", "snapshot", "restore", "backup", "--data-dir=copy", "--at", *cluster.endpoints)
         with _running(cluster, "copy"):
+            cluster.run("session", "resume", "--all")
             cluster.cli("session", "terminate", "erased")
             sessions.wait_for_status(cluster, "erased", "terminated", "cancelled")
             cluster.cli("session", "erase", "erased", "--receipt", _RECEIPT, status=1)

@@ -128,7 +128,7 @@ def create(cluster: Scratch, web: str) -> None:
     for session in [*asking, "before-rollback", "lambda-rollback"]:
         sessions.wait_for_question(cluster, session)
     cluster.query("session", "fork", "waiting", "--as=fork", "--step=quote")
-    cluster.query("session", "rewind", "rewound", "--step=quote")
+    sessions.confirm(cluster, "session", "rewind", "rewound", "--step=quote")
     _add(cluster, 40)
     sessions.wait_for_status(cluster, "callbacks", "waiting")
     _call_back(cluster, web, 2)

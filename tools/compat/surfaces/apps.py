@@ -108,6 +108,7 @@ class _ProtocolTour(AppTour):
         self.note("session watch first")
         self.note("session show first", label="completed")
         self.note("session start --app orders --session copy --from first.snapshot")
+        self.note("session resume copy")
         self.wait_for_question("copy")
         self.note("session cancel copy")
         self.note("session result copy", label="cancelled")

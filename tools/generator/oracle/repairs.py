@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import re
 from random import Random
-from typing import Any
 
 import rekindle
 
@@ -16,7 +15,6 @@ from .sessions import Session
 _REWIND = re.compile(r"(?:rewind the session to|run `session repair` for) step `([^`]*)`(?: of role `([^`]*)`)?")
 _CHECK = re.compile(r"hint: .*(check that first|first check)")
 _LATER_EFFECTS = "these effects have followed"
-_LASTING = ("uncompensated", "retried", "kept", "emitted")
 
 
 class Repairer:
@@ -47,7 +45,7 @@ class Repairer:
         if not (hint := _REWIND.search(reason)):
             return "resume"
         plan = await self._session.rewind(step=hint[1], role=hint[2])
-        self._evidence.unsafe += [it.name for it in plan.steps if it.fate != "repeated" and it.name != self._step.name]
+        self._evidence.unsafe += [it.name for it in plan.steps if it.fate not in ("repeated", "answered") and it.name != self._step.name]
         return self._follow("retry")
 
     def _follow(self, hint: str) -> str:
@@ -55,15 +53,12 @@ class Repairer:
         return "rewind"
 
     async def supply(self, receipt: Receipt | None = None) -> None:
-        """Gives the step this receipt, or one that the provider has issued outside the session. Confirms what the plan lists."""
+        """Gives the step this receipt, or one that the provider has issued outside the session."""
         self._session.read()
         value = "|".join(receipt or self._request()._replace(key="supplied"))
-        target: dict[str, Any] = {"step": self._step.name, "result": value}
-        steps = (await self._session.handle.rewind(**target, dry_run=True, force=True)).steps
-        confirm = [f"{step.role}:{step.key or step.name}" for step in steps if step.fate in _LASTING]
         self._session.note("supply", value, self._step.id)
         outcome = self._outcome()
-        await self._session.rewind(**target, confirm=confirm)
+        await self._session.rewind(step=self._step.name, result=value)
         self._session.note("supplied", value, self._step.id)
         self._evidence.supplied = outcome
 

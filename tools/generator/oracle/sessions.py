@@ -18,6 +18,8 @@ from ..kills import Killer
 from .evidence import Evidence, Report
 
 _POLL_INTERVAL = 0.2
+_LASTING = ("uncompensated", "retried", "kept", "emitted")
+_STORED_ROLLBACKS = 16
 _FAILED_ATTEMPT = re.compile(r"step `([^`]*)` failed in attempt (\d+):")
 
 
@@ -90,19 +92,25 @@ class Session:
         evidence.status, evidence.result = str(info.status), info.result
         evidence.orphans, evidence.label = list(map(_report, info.orphaned_steps)), info.labels.get("subject")
         evidence.rollbacks = [rollback.origin for rollback in info.rollbacks]
-        if rewinds := [rollback for rollback in info.rollbacks if rollback.origin == "rewind"]:
+        rewinds = [rollback for rollback in info.rollbacks if rollback.origin == "rewind"]
+        # The agent drops a rewind if the session has passed an unconfirmed effect since its plan.
+        if rewinds or (info.finished and len(info.rollbacks) < _STORED_ROLLBACKS):
             evidence.rewound, evidence.to_undo = [], []
             for rollback in rewinds:
                 self._record_rewind(rollback)
 
     async def rewind(self, **options: Any) -> Rollback:
-        """Rewinds the session, and records the plan."""
-        plan = await self.handle.rewind(**options)
+        """Rewinds the session, and records the plan. It accepts every repeat, and keeps every answer that can be kept."""
+        steps = (await self.handle.rewind(**options, dry_run=True, force=True)).steps
+        confirm = [f"{step.role}:{step.key or step.name}" for step in steps if step.fate in _LASTING]
+        answers = {step.name for step in steps if step.fate == "undecided"}
+        lost = {step.name for step in steps if step.fate == "withdrawn"}
+        plan = await self.handle.rewind(**options, confirm=confirm, keep=sorted(answers - lost), ask_again=sorted(lost))
         self._record_rewind(plan)
         return plan
 
     def _record_rewind(self, rollback: Rollback) -> None:
-        self.evidence.rewound += [_report(step) for step in rollback.steps if step.fate not in ("compensated", "supplied")]
+        self.evidence.rewound += [_report(step) for step in rollback.steps if step.fate not in ("compensated", "supplied", "answered")]
         self.evidence.to_undo += [_report(step) for step in rollback.steps if step.fate == "compensated"]
 
     async def wait_for_late_steps(self, killer: Killer) -> None:

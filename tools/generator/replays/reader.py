@@ -52,7 +52,8 @@ class Reader:
         if operation == "fork":
             handles.append(await handle.fork(session, step="line"))
         elif operation == "rewind":
-            await handle.rewind(step="line")
+            names = [step.name for step in (await handle.rewind(step="line", dry_run=True)).steps]
+            await handle.rewind(step="line", confirm=names, keep=names)
         else:
             await handle.repair("line", result=1)
 

@@ -213,6 +213,7 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
                 undone: undone.clone(),
                 keep: answers.keep.clone(),
                 ask_again: answers.ask_again.clone(),
+                confirm: answers.confirm.clone(),
                 ..control_request(id, answers.action(), why.reason.as_deref())
             };
             control(client, request, output).await?;

@@ -23,9 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) fn run(args: &Rebuild, global: &Global, output: &Output) -> Result<()> {
     let endpoint = normalise(&args.at)?;
     let mut survivor = Survivor::open(&args.from, &args.data_dir)?;
-    if args.paused {
-        survivor.pause()?;
-    }
+    survivor.pause()?;
     block_on(check_quorum_is_lost(&survivor, global))?;
     say(&warning(&survivor));
     if !args.accept_data_loss {

@@ -16,6 +16,7 @@ use rekindle_node::backup::{self, Contents, Restoration, Restored, StoredBlob};
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, normalise};
 use rekindle_statemachine::apps::RESTORED_LABEL;
+use rekindle_statemachine::apps::provenance::PAUSED_BY_RESTORE_LABEL;
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -31,7 +32,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// The consequences of continuing from an earlier state.
 pub(super) const LOSSES: &str = "Whatever the cluster committed later is lost:\n  \
     * sessions that started later are unknown, and their ids can run again; signals, cancellations and deployments are undone\n  \
-    * steps that ran later run again, even those that are not idempotent; output and incarnation numbers are reused\n  \
+    * once you resume a session, the steps that it ran later run again, even those that are not idempotent; output and incarnation numbers are reused\n  \
     * tokens that were revoked later are valid again: check `rekindle cluster token list`\n  \
     * sessions that were erased later are readable again: run `rekindle session erase --from RECEIPT`";
 
@@ -46,12 +47,10 @@ pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -
             let missing = contents.blobs.len() - checkpoints::verify(file, &contents)?.len();
             report(file, &contents, missing, output)
         }
-        SnapshotCommand::Restore { file, data_dir, at, blobs, cluster, paused } => {
+        SnapshotCommand::Restore { file, data_dir, at, blobs, cluster, .. } => {
             let endpoint = normalise(at)?;
             let mut restoration = Restoration::prepare(file, data_dir, cluster.as_deref())?;
-            if *paused {
-                restoration.pause()?;
-            }
+            restoration.pause()?;
             // Restore the checkpoints before the state, so that the command can be retried after a failure.
             let (stores, missing) = block_on(restore_checkpoints(file, restoration.cluster(), blobs.as_deref()))?;
             let restored = restoration.write(&endpoint)?;
@@ -215,15 +214,30 @@ pub(super) fn about_checkpoints(restored: &Restored, stores: &[String], missing:
     text
 }
 
+/// The commands that list and resume what the restore has paused.
+fn resume_hint(restored: &Restored) -> String {
+    let label = format!(" --label {PAUSED_BY_RESTORE_LABEL}={}", restored.from.saved_at());
+    let (listed, resumed) = if restored.has_deployments { (" --status paused", " --all") } else { (&*label, &*label) };
+    let mut text = format!(
+        "The sessions are paused, because they may have got further since. List them:\n  \
+         rekindle session list{listed}\n\
+         End those that have finished since, and resume the others:\n  rekindle session resume{resumed}"
+    );
+    if !restored.paused_schedules.is_empty() {
+        text.push_str("\nThen resume the schedules:");
+    }
+    for (app, schedule) in &restored.paused_schedules {
+        let [app, schedule] = [app, schedule].map(|name| shell_word(Path::new(name)));
+        let _ = write!(text, "\n  rekindle schedule resume {app} {schedule}");
+    }
+    text
+}
+
 pub(super) fn start_hint(restored: &Restored, folder: &Path, endpoint: &str, global: &Global) -> String {
     let Restored { node, cluster, from, .. } = restored;
     let command = super::node_command::bootstrap(*node, endpoint, cluster, folder, global);
     let folder = shell_word(folder);
-    let repeats = if restored.paused {
-        "Sessions and schedules are paused: check them, then use `rekindle session resume` and `rekindle schedule resume`"
-    } else {
-        "Sessions continue at once and repeat the steps that this state lacks; --paused lets you check them first"
-    };
+    let repeats = resume_hint(restored);
     format!(
         "{folder} is the data directory of node {node}, the first node of a new cluster `{cluster}` with {} \
          unfinished sessions. Start it:\n  {command}\n\

@@ -96,6 +96,7 @@ fn a_restored_cluster_resumes_the_saved_sessions() {
     drop(stranger);
 
     let _agents = [site.agent("north"), site.agent("south")];
+    assert!(finish(&mut site.client(&["session", "resume", "--all"])).status.success());
     let session = site.completed();
     assert!(session["roles"][0]["incarnation"].as_u64() > Some(1), "{session}");
 }
@@ -199,6 +200,8 @@ fn a_backup_contains_the_checkpoints_of_the_blob_store() {
     assert!(restored.status.success(), "{}", said(&restored));
     site.nodes[0] = node(&site, "new", &["--id", "2", "--peers", &format!("2={}", site.endpoints[0])]);
     let _agent = site.agent_with("north", &["--blobs", &url]);
+    assert!(String::from_utf8_lossy(&restored.stdout).contains("rekindle session resume --all"));
+    assert!(finish(&mut site.client(&["session", "resume", "--all", "--timeout", "60s"])).status.success());
     wait_for("both roles to resume from their checkpoints", || {
         ["resumed.A", "resumed.B"].iter().all(|name| site.path(name).exists())
     });

@@ -1009,7 +1009,7 @@ class AppRollbackMessage(_message.Message):
     def __init__(self, sender: _Optional[str] = ..., receiver: _Optional[str] = ..., label: _Optional[str] = ..., sent_position: _Optional[int] = ..., received_position: _Optional[int] = ..., undone: _Optional[bool] = ...) -> None: ...
 
 class AppRewindRequest(_message.Message):
-    __slots__ = ("request_id", "id", "role", "step", "upgrade", "dry_run", "fork_as", "force", "reason", "result", "confirm", "undone")
+    __slots__ = ("request_id", "id", "role", "step", "upgrade", "dry_run", "fork_as", "force", "reason", "result", "confirm", "undone", "keep", "ask_again")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -1022,6 +1022,8 @@ class AppRewindRequest(_message.Message):
     RESULT_FIELD_NUMBER: _ClassVar[int]
     CONFIRM_FIELD_NUMBER: _ClassVar[int]
     UNDONE_FIELD_NUMBER: _ClassVar[int]
+    KEEP_FIELD_NUMBER: _ClassVar[int]
+    ASK_AGAIN_FIELD_NUMBER: _ClassVar[int]
     request_id: bytes
     id: str
     role: str
@@ -1034,7 +1036,9 @@ class AppRewindRequest(_message.Message):
     result: str
     confirm: _containers.RepeatedScalarFieldContainer[str]
     undone: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., step: _Optional[str] = ..., upgrade: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., fork_as: _Optional[str] = ..., force: _Optional[bool] = ..., reason: _Optional[str] = ..., result: _Optional[str] = ..., confirm: _Optional[_Iterable[str]] = ..., undone: _Optional[_Iterable[str]] = ...) -> None: ...
+    keep: _containers.RepeatedScalarFieldContainer[str]
+    ask_again: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., step: _Optional[str] = ..., upgrade: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., fork_as: _Optional[str] = ..., force: _Optional[bool] = ..., reason: _Optional[str] = ..., result: _Optional[str] = ..., confirm: _Optional[_Iterable[str]] = ..., undone: _Optional[_Iterable[str]] = ..., keep: _Optional[_Iterable[str]] = ..., ask_again: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppRepairRequest(_message.Message):
     __slots__ = ("options", "keep", "ask_again", "since_ms", "until_ms", "steps", "new_uuids", "children")
@@ -1387,7 +1391,7 @@ class AppCallbackInfo(_message.Message):
     def __init__(self, form: _Optional[str] = ..., web: _Optional[bool] = ..., used: _Optional[bool] = ..., awaited: _Optional[bool] = ...) -> None: ...
 
 class AppControlRequest(_message.Message):
-    __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback", "force", "accept_changes", "undone", "keep", "ask_again")
+    __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback", "force", "accept_changes", "undone", "keep", "ask_again", "confirm")
     class SizesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1406,6 +1410,7 @@ class AppControlRequest(_message.Message):
     UNDONE_FIELD_NUMBER: _ClassVar[int]
     KEEP_FIELD_NUMBER: _ClassVar[int]
     ASK_AGAIN_FIELD_NUMBER: _ClassVar[int]
+    CONFIRM_FIELD_NUMBER: _ClassVar[int]
     request_id: bytes
     id: str
     action: AppAction
@@ -1417,7 +1422,8 @@ class AppControlRequest(_message.Message):
     undone: _containers.RepeatedScalarFieldContainer[str]
     keep: _containers.RepeatedScalarFieldContainer[str]
     ask_again: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ..., force: _Optional[bool] = ..., accept_changes: _Optional[bool] = ..., undone: _Optional[_Iterable[str]] = ..., keep: _Optional[_Iterable[str]] = ..., ask_again: _Optional[_Iterable[str]] = ...) -> None: ...
+    confirm: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ..., force: _Optional[bool] = ..., accept_changes: _Optional[bool] = ..., undone: _Optional[_Iterable[str]] = ..., keep: _Optional[_Iterable[str]] = ..., ask_again: _Optional[_Iterable[str]] = ..., confirm: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppControlReply(_message.Message):
     __slots__ = ("unchecked", "warning", "patches_off", "loop_label")

@@ -34,11 +34,21 @@ def repair(
     return pb.AppRepairRequest(options=options, keep=kept, ask_again=withdrawn, new_uuids=new_uuids)
 
 
-def add_answers(request: pb.AppControlRequest, keep: Sequence[str | int], ask_again: Sequence[str | int]) -> None:
-    """Adds the decisions about a repair's answers to the request of `resume`."""
+def add_answers(
+    request: pb.AppControlRequest | pb.AppRewindRequest, keep: Sequence[str | int], ask_again: Sequence[str | int]
+) -> None:
+    """Adds the decisions about answers."""
     request.keep.extend(_answers("keep", keep))
     request.ask_again.extend(_answers("ask_again", ask_again))
-    if request.keep or request.ask_again:
+
+
+def add_choices(
+    request: pb.AppControlRequest, confirm: Sequence[str], keep: Sequence[str | int], ask_again: Sequence[str | int]
+) -> None:
+    """Adds the decisions about a repair's effects and answers to the request of `resume`."""
+    request.confirm.extend(_names("confirm", confirm))
+    add_answers(request, keep, ask_again)
+    if request.confirm or request.keep or request.ask_again:
         request.action = pb.APP_ACTION_RESUME_REPAIR
 
 

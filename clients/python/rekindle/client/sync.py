@@ -332,6 +332,7 @@ class Handle(Generic[Result]):
         undone: str | Iterable[str] = (),
         keep: Sequence[str | int] = (),
         ask_again: Sequence[str | int] = (),
+        confirm: Sequence[str] = (),
     ) -> None:
         """Continues a paused session.
 
@@ -339,14 +340,15 @@ class Handle(Generic[Result]):
         With `accept_changes`, changed requests take their recorded outcomes, and a stranded session first moves to the
         latest revision. `undone` has the calls that you have undone yourself, each by its name or as the pause shows it;
         an equal call then runs again. After the pause of a repair, `keep` and `ask_again` decide about the answers that
-        have arrived since, and about the URLs of changed questions, as they do in `repair`.
+        have arrived since, and about the URLs of changed questions, as they do in `repair`. `confirm` names the effects
+        that stay and may happen twice.
 
         Raises:
-            InvalidRequest: An answer or a URL needs a decision. The session stays paused.
+            InvalidRequest: An effect, an answer or a URL needs a decision. The session stays paused.
         """
         calls = [undone] if isinstance(undone, str) else list(undone)
         request = messages.control(self.id, "RESUME", rollback=rollback, accept_changes=accept_changes, undone=calls)
-        repairs.add_answers(request, keep, ask_again)
+        repairs.add_choices(request, confirm, keep, ask_again)
         _call(Attempts(self._router, waits=accept_changes), "Control", request)
 
     def repair(
@@ -409,11 +411,13 @@ class Handle(Generic[Result]):
         result: Any = ...,
         confirm: Sequence[str] = (),
         undone: Sequence[str] = (),
+        keep: Sequence[str | int] = (),
+        ask_again: Sequence[str | int] = (),
     ) -> rollbacks.Rollback:
         """Takes a role back to before a step, with the roles that depend on it, and returns the plan.
 
-        The steps past that line are compensated if they can be, and run again. Other effects stay, and are listed in
-        `orphaned_steps`. A paused session is resumed.
+        The steps past that line are compensated if they can be, and run again. Each other effect needs `confirm`,
+        and each answer `keep` or `ask_again`. A paused session is resumed.
 
         Args:
             role: Without `step`, it goes back to its checkpoint. Needed only if several roles have the step.
@@ -422,14 +426,17 @@ class Handle(Generic[Result]):
             dry_run: Only return the plan.
             force: Skip that replay, and the trial of `result`.
             result: The value that `step` gets instead of running again. A worker first decodes it by the step's return type.
-            confirm: With `result`, the later effects that stay and may happen twice, and "output" for outputs.
+            confirm: The effects past the line that stay and may happen twice, and "output" for outputs.
             undone: The steps past the line that you have undone. They are not listed, and get new idempotency keys.
+            keep: The later signals that count again, by name or number, and "callback" for callbacks.
+            ask_again: Those that no longer count. A later callback gets a new URL.
 
         Raises:
-            InvalidRequest: The step is unknown or before the kept journal, or `result` is refused. Nothing has changed.
+            InvalidRequest: The step is out of reach, `result` is refused, or a choice is missing. Nothing has changed.
         """
         request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
         repairs.add_repair(request, force, result, confirm, undone)
+        repairs.add_answers(request, keep, ask_again)
         reply = _call(Attempts(self._router, waits=upgrade or result is not ...), "Rewind", request)
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)

@@ -134,8 +134,16 @@ impl Handle {
     /// Like [`resume`](Self::resume), after the pause of a repair. The answers in `keep` still count, and those in `ask_again` do
     /// not. Each is a signal's name or number. `"callback"` keeps the URLs of callbacks and links, or has them replaced.
     pub async fn resume_with_answers(&self, keep: &[&str], ask_again: &[&str]) -> Result<(), Error> {
-        let [keep, ask_again] = [keep, ask_again].map(|names| names.iter().map(|it| (*it).to_owned()).collect());
-        self.act(AppAction::ResumeRepair, v1::AppControlRequest { keep, ask_again, ..Default::default() }).await
+        self.resume_repair(&[], keep, ask_again).await
+    }
+
+    /// Like [`resume_with_answers`](Self::resume_with_answers), and accepts that the steps and children in `confirm` stay in effect
+    /// and may happen twice. The pause of the repair names them.
+    pub async fn resume_repair(&self, confirm: &[&str], keep: &[&str], ask_again: &[&str]) -> Result<(), Error> {
+        let [confirm, keep, ask_again] =
+            [confirm, keep, ask_again].map(|names| names.iter().map(|it| (*it).to_owned()).collect());
+        self.act(AppAction::ResumeRepair, v1::AppControlRequest { confirm, keep, ask_again, ..Default::default() })
+            .await
     }
 
     /// Like [`resume`](Self::resume), but changed requests take their recorded outcomes. A stranded session first moves to the
@@ -152,6 +160,10 @@ impl Handle {
 
     /// Takes a role back to before a step, with the roles that depend on it, and returns the plan. The steps past that line are
     /// compensated if they can be, and run again. A paused session is resumed.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Invalid`] if another effect lacks its [`confirm`](Rewind::confirm), or an answer its [`keep`](Rewind::keep) or
+    /// [`ask_again`](Rewind::ask_again). The message names them, and nothing has changed.
     pub async fn rewind(&self, to: Rewind) -> Result<Rollback, Error> {
         self.go_back(String::new(), to).await
     }

@@ -41,10 +41,21 @@ impl Rewind {
         Ok(self)
     }
 
-    /// With [`result`](Self::result): accepts that the later effect with this name or key stays, and may happen twice. `"output"`
-    /// stands for outputs.
+    /// Accepts that the effect with this name or key stays, and may happen twice. `"output"` stands for outputs.
     pub fn confirm(mut self, name: &str) -> Self {
         self.0.confirm.push(name.to_owned());
+        self
+    }
+
+    /// The later signal with this name or number counts again. `"callback"` stands for callbacks.
+    pub fn keep(mut self, name: &str) -> Self {
+        self.0.keep.push(name.to_owned());
+        self
+    }
+
+    /// Such an answer no longer counts. A later callback gets a new URL.
+    pub fn ask_again(mut self, name: &str) -> Self {
+        self.0.ask_again.push(name.to_owned());
         self
     }
 

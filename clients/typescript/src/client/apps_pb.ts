@@ -176,6 +176,7 @@ export const MESSAGES = {
     undone: [162, "string", "repeated"],
     keep: [50, "string", "repeated"],
     askAgain: [51, "string", "repeated"],
+    confirm: [52, "string", "repeated"],
   },
   AppControlReply: {
     unchecked: [1, "string"],
@@ -196,6 +197,8 @@ export const MESSAGES = {
     result: [20, "string", "optional"],
     confirm: [21, "string", "repeated"],
     undone: [22, "string", "repeated"],
+    keep: [23, "string", "repeated"],
+    askAgain: [24, "string", "repeated"],
   },
   AppRewindReply: {
     plan: [1, "AppRollback", "optional"],

@@ -244,21 +244,22 @@ export class Handle<Result = unknown> {
    * changed requests take their recorded outcomes, and a stranded session first moves to the latest revision. `undone` has
    * the calls that you have undone yourself, each by its name or as the pause shows it; an equal call then runs again.
    * After the pause of a repair, `keep` and `askAgain` decide about the answers that have arrived since, and about changed URLs.
+   * `confirm` names the effects that stay and may happen twice.
    */
-  async resume({ rollback, acceptChanges, undone, keep, askAgain }: { rollback?: boolean; acceptChanges?: boolean; undone?: string[] } & AnswerOptions = {}): Promise<void> {
-    const hasChoices = (keep?.length ?? 0) + (askAgain?.length ?? 0) > 0;
-    await this.#control(hasChoices ? "resume_repair" : "resume", { rollback, acceptChanges, undone, keep, askAgain });
+  async resume({ rollback, acceptChanges, undone, confirm, keep, askAgain }: { rollback?: boolean; acceptChanges?: boolean; undone?: string[]; confirm?: string[] } & AnswerOptions = {}): Promise<void> {
+    const hasChoices = [confirm, keep, askAgain].some((names) => names !== undefined && names.length > 0);
+    await this.#control(hasChoices ? "resume_repair" : "resume", { rollback, acceptChanges, undone, confirm, keep, askAgain });
   }
 
   /**
    * Takes a role back to before a step, with the roles that depend on it, and returns the plan. The steps past that line are
-   * compensated if they can be, and run again. Other effects stay, and are listed in `orphanedSteps`. A paused session is resumed.
+   * compensated if they can be, and run again. Each other effect needs `confirm`, and each answer `keep` or `askAgain`. A paused session is resumed.
    * With `upgrade` or `result`, a worker first replays what remains and decodes the result, unless `force` is set.
    */
-  async rewind(options: RewindOptions & RepairOptions & { dryRun?: boolean; force?: boolean } = {}): Promise<Rollback> {
-    const { role, step, upgrade, dryRun, force, confirm, undone } = options;
+  async rewind(options: RewindOptions & RepairOptions & AnswerOptions & { dryRun?: boolean; force?: boolean } = {}): Promise<Rollback> {
+    const { role, step, upgrade, dryRun, force, confirm, undone, keep, askAgain } = options;
     const result = options.result === undefined ? undefined : jsonText(options.result);
-    const request = { requestId: randomBytes(16), id: this.id, role, step, upgrade, dryRun, force, result, confirm, undone };
+    const request = { requestId: randomBytes(16), id: this.id, role, step, upgrade, dryRun, force, result, confirm, undone, keep, askAgain };
     const reply = await this.#router.unary("Rewind", request, { waits: upgrade === true || result !== undefined });
     this.#warnOfTrial(reply);
     return rollback(reply.plan);

@@ -13,13 +13,13 @@ export interface RewindOptions {
 export interface RepairOptions {
   /** The JSON value that `step` gets instead of running again. */
   result?: unknown;
-  /** With `result`: the later effects that stay and may happen twice, and "output" for outputs. */
+  /** The effects past the line that stay and may happen twice, and "output" for outputs. */
   confirm?: string[];
   /** The steps past the line that you have undone. They are not listed, and get new idempotency keys. */
   undone?: string[];
 }
 
-/** The options of `repair`, and of `resume` after its pause. In `repair`, `confirm` needs no `result`, and lets an effect stay without a pause. */
+/** The options of `rewind` and `repair`, and of `resume` after the pause of a repair. */
 export interface AnswerOptions {
   /** The later signals and external roles' messages that still count, by name or number, and "callback" for callbacks and links. */
   keep?: string[];

@@ -57,7 +57,8 @@ fn group_of(fate: &str) -> (u8, &'static str) {
         "supplied" => (0, "repaired:"),
         "repeated" => (1, "reads and failed steps:"),
         "compensated" | "unsettled" | "undone" => (2, "effects that are undone:"),
-        "withdrawn" => (4, "lost:"),
+        "answered" | "undecided" => (4, "answers:"),
+        "withdrawn" => (5, "lost:"),
         _ => (3, "effects that stay, and may happen twice:"),
     }
 }
@@ -90,7 +91,7 @@ fn describe(step: &v1::AppAffectedStep, origin: &str) -> String {
         "uncompensated" if is_repair => "cannot be undone, so the session first pauses unless --confirm names it",
         "answered" => return answer("counts again"),
         "undecided" => return answer("needs --keep or --ask-again"),
-        "withdrawn" if is_repair => return answer("no longer counts"),
+        "withdrawn" if is_repair || step.name != "callback" => return answer("no longer counts"),
         "compensated" => "is compensated",
         "kept" if is_rewind => "is a child: the same call reuses it, and otherwise its effects may stay",
         "kept" => "keeps its outcome for the same call",

@@ -70,16 +70,6 @@ export function fates({ restarted, unaffected }, rollback) {
 }
 
 /**
- * The lines of a rewind's plan, with the effects that stay at the end.
- * @param {Rollback} plan
- */
-function rewindPlan(plan) {
-  const fatesOf = (/** @type {boolean} */ stays) => stepFates({ ...plan, steps: plan.steps.filter(({ fate }) => LASTING.includes(fate) === stays) });
-  const lasting = fatesOf(true);
-  return [...fatesOf(false), ...(lasting.length > 0 ? ["These effects stay, and may happen twice:", ...lasting] : [])];
-}
-
-/**
  * @param {string} question
  * @param {Rollback} plan
  * @param {string[]} fates
@@ -87,7 +77,7 @@ function rewindPlan(plan) {
 function describePlan(question, { cuts, unaffected }, fates) {
   const spared = unaffected.length > 0 ? [`Not affected: ${foldNames(unaffected).join(", ")}.`] : [];
   const lines = [...cuts.map((cut) => `${cut.role} ${distance(cut)}.`), ...spared, ...fates];
-  const items = lines.map((line) => html("li", line.endsWith(":") ? { class: "heading" } : {}, line));
+  const items = lines.map((line) => html("li", {}, line));
   return html("span", {}, html("b", {}, question), html("ul", {}, items));
 }
 
@@ -123,10 +113,37 @@ function isJson(text) {
 
 /** @type {(at: number, subject: string) => HTMLElement} */
 const keepBox = (at, subject) => html("label", {}, html("input", { type: "checkbox", id: `keep-${at}` }), ` ${subject} still counts. Otherwise it is asked for again.`);
-const isKept = (/** @type {number} */ at) => /** @type {HTMLInputElement} */ (document.getElementById(`keep-${at}`)).checked;
+/** @type {(at: number, subject: string) => HTMLElement} */
+const confirmBox = (at, subject) => html("label", {}, html("input", { type: "checkbox", id: `confirm-${at}` }), ` ${subject} stays in effect, and may happen twice.`);
+const isChecked = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (document.getElementById(id)).checked;
 
 /**
- * Resumes a session. If its repair needs decisions about answers or URLs, asks for each flag that the refusal offers.
+ * Divides the answers by their check boxes.
+ * @param {string[]} names
+ */
+function chosenAnswers(names) {
+  const keep = names.filter((_, at) => isChecked(`keep-${at}`));
+  return { keep, ask_again: names.filter((name) => !keep.includes(name)) };
+}
+
+/** @type {(names: string[]) => string[]} */
+const confirmed = (names) => names.filter((_, at) => isChecked(`confirm-${at}`));
+
+/**
+ * The answers of a plan that need a decision: their names in a request, and a check box for each.
+ * @param {Rollback} plan
+ */
+function undecidedAnswers({ steps }) {
+  const undecided = steps.filter(({ fate }) => fate === "undecided");
+  const hasNamesake = (/** @type {Rollback["steps"][number]} */ own) => undecided.some((it) => it !== own && it.role === own.role && it.name === own.name);
+  return {
+    answers: undecided.map((it) => `${it.role}:${(hasNamesake(it) && it.key) || it.name}`),
+    choices: undecided.map((it, at) => keepBox(at, `The answer ${it.role}:${it.name}${it.arguments && ` (${it.arguments})`}`)),
+  };
+}
+
+/**
+ * Resumes a session. If its repair needs decisions about effects, answers or URLs, asks for each flag that the refusal offers.
  * @param {string} id
  */
 export async function resume(id) {
@@ -136,13 +153,14 @@ export async function resume(id) {
   } catch (problem) {
     const [cause, hint = ""] = problem instanceof Problem && problem.status === 400 ? problem.message.split("\nhint: ") : [];
     const names = [...new Set([...hint.matchAll(/`--keep (.+?)` if /g)].map(([, name]) => name))];
-    if (names.length === 0) throw problem;
-    const doubt = `${cause.replace(`session \`${id}\` was not resumed: the`, "The")}.`;
+    const effects = [...hint.matchAll(/--confirm (?:'([^']*)'|([^\s`]+))/g)].map(([, quoted, word]) => quoted ?? word);
+    if (names.length + effects.length === 0) throw problem;
+    const doubt = `${cause.replace(`session \`${id}\` was not resumed: `, "").replace(/^./, (first) => first.toUpperCase())}.`;
+    const repeats = effects.map((name, at) => confirmBox(at, name));
     const choices = names.map((name, at) => keepBox(at, name === "callback" ? "An answer through the old URL" : `The answer ${name}`));
-    const reason = await askForReason([html("b", {}, `Resume ${id}?\n`), withCode(doubt), choices], "Resume the session");
+    const reason = await askForReason([html("b", {}, `Resume ${id}?\n`), withCode(doubt), repeats, choices], "Resume the session");
     if (reason === undefined) return "";
-    const keep = names.filter((_, at) => isKept(at));
-    await call(path, { method: "POST", body: JSON.stringify({ reason, keep, ask_again: names.filter((name) => !keep.includes(name)) }) });
+    await call(path, { method: "POST", body: JSON.stringify({ reason, confirm: confirmed(effects), ...chosenAnswers(names) }) });
   }
   return "Resume requested.";
 }
@@ -171,25 +189,27 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
   };
   const rewind = async () => {
     const { plan } = await post("rewind", { dry_run: true });
-    if (!(await sure(describePlan(`Rewind ${id} to before step ${name}?`, plan, rewindPlan(plan)), "Rewind the session"))) return "";
-    await post("rewind", {});
+    const { answers, choices } = undecidedAnswers(plan);
+    const lasting = plan.steps.filter(({ fate }) => LASTING.includes(fate));
+    const effects = [...new Set(lasting.map((it) => `${it.role}:${it.name}`))];
+    const others = stepFates({ ...plan, steps: plan.steps.filter((it) => it.fate !== "undecided" && !lasting.includes(it)) });
+    const question = describePlan(`Rewind ${id} to before step ${name}?`, plan, others);
+    const reason = await askForReason([question, effects.map((it, at) => confirmBox(at, it)), choices], "Rewind the session");
+    if (reason === undefined) return "";
+    await post("rewind", { reason, confirm: confirmed(effects), ...chosenAnswers(answers) });
     return "Rewind requested.";
   };
   /** @type {(question: string, act: string, result?: string) => Promise<string>} */
   const repair = async (question, act, result) => {
     const { plan } = await post("repair", { dry_run: true }, result);
-    const undecided = plan.steps.filter(({ fate }) => fate === "undecided");
-    const hasNamesake = (/** @type {Rollback["steps"][number]} */ own) => undecided.some((it) => it !== own && it.role === own.role && it.name === own.name);
-    const answers = undecided.map((it) => `${it.role}:${(hasNamesake(it) && it.key) || it.name}`);
+    const { answers, choices } = undecidedAnswers(plan);
     // The request confirms the child, so the session does not pause for it.
     const isConfirmed = (/** @type {Rollback["steps"][number]} */ it) => isChild && it.name === key && it.fate === "uncompensated";
     const fates = stepFates({ ...plan, steps: plan.steps.filter((it) => it.fate !== "undecided" && !isConfirmed(it)) });
-    const choices = undecided.map((it, at) => keepBox(at, `The answer ${it.role}:${it.name}${it.arguments && ` (${it.arguments})`}`));
     const reason = await askForReason([describePlan(question, plan, fates), choices], act);
     if (reason === undefined) return "";
-    const keep = answers.filter((_, at) => isKept(at));
     const outputs = plan.steps.some(({ fate }) => fate === "emitted") ? ["output"] : [];
-    await post("repair", { reason, keep, ask_again: answers.filter((it) => !keep.includes(it)), confirm: [...outputs, ...(isChild ? [key] : [])] }, result);
+    await post("repair", { reason, ...chosenAnswers(answers), confirm: [...outputs, ...(isChild ? [key] : [])] }, result);
     return "Repair requested.";
   };
   const setResult = async () => {

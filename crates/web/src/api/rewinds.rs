@@ -36,11 +36,11 @@ pub(super) struct Rewind {
     confirm: Vec<String>,
     #[serde(default)]
     undone: Vec<String>,
-    /// This and the following fields are only for a repair.
     #[serde(default)]
     keep: Vec<String>,
     #[serde(default)]
     ask_again: Vec<String>,
+    /// Only for a repair.
     #[serde(default)]
     new_uuids: bool,
 }
@@ -50,16 +50,13 @@ fn raw_json<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Err
 }
 
 impl Rewind {
-    fn refuse_answers(&self) -> Result<(), ApiError> {
-        if self.keep.is_empty() && self.ask_again.is_empty() && !self.new_uuids {
-            return Ok(());
-        }
-        Err(ApiError::invalid("`keep`, `ask_again` and `new_uuids` apply only to a repair"))
+    fn refuse_new_uuids(&self) -> Result<(), ApiError> {
+        if self.new_uuids { Err(ApiError::invalid("`new_uuids` applies only to a repair")) } else { Ok(()) }
     }
 
     fn request(self, id: String) -> v1::AppRewindRequest {
         let reason = self.reason.unwrap_or_default();
-        let Rewind { role, step, upgrade, dry_run, force, result, confirm, undone, .. } = self;
+        let Rewind { role, step, upgrade, dry_run, force, result, confirm, undone, keep, ask_again, .. } = self;
         let (role, step) = (role.unwrap_or_default(), step.unwrap_or_default());
         v1::AppRewindRequest {
             id,
@@ -71,6 +68,8 @@ impl Rewind {
             result,
             confirm,
             undone,
+            keep,
+            ask_again,
             reason,
             ..Default::default()
         }
@@ -83,7 +82,7 @@ pub(super) async fn rewind(
     headers: HeaderMap,
     Body(rewind): Body<Rewind>,
 ) -> Reply {
-    rewind.refuse_answers()?;
+    rewind.refuse_new_uuids()?;
     if rewind.id.is_some() {
         return Err(ApiError::invalid("`id` names a fork, and a rewind keeps the session's id"));
     }
@@ -95,7 +94,7 @@ pub(super) async fn rewind(
 }
 
 pub(super) async fn fork(Caller(client): Caller, Segments(id): Segments<String>, Body(fork): Body<Rewind>) -> Reply {
-    fork.refuse_answers()?;
+    fork.refuse_new_uuids()?;
     let fork_as = fork.id.clone().unwrap_or_else(random_id);
     if fork_as.is_empty() {
         return Err(ApiError::invalid("`id` is empty"));
@@ -111,12 +110,13 @@ pub(super) async fn repair(
     Caller(client): Caller,
     Segments(id): Segments<String>,
     headers: HeaderMap,
-    Body(repair): Body<Rewind>,
+    Body(mut repair): Body<Rewind>,
 ) -> Reply {
     if repair.id.is_some() {
         return Err(ApiError::invalid("`id` names a fork, and a repair keeps the session's id"));
     }
-    let (keep, ask_again, new_uuids) = (repair.keep.clone(), repair.ask_again.clone(), repair.new_uuids);
+    let (keep, ask_again, new_uuids) =
+        (std::mem::take(&mut repair.keep), std::mem::take(&mut repair.ask_again), repair.new_uuids);
     let options =
         Some(v1::AppRewindRequest { request_id: request_id(&headers, "repair", &id), ..repair.request(id.clone()) });
     let reply = client

@@ -246,6 +246,8 @@ pub(super) struct Control {
     keep: Vec<String>,
     #[serde(default)]
     ask_again: Vec<String>,
+    #[serde(default)]
+    confirm: Vec<String>,
     sizes: Option<BTreeMap<String, u32>>,
 }
 
@@ -259,7 +261,9 @@ pub(super) async fn control(
         "cancel" => AppAction::Cancel,
         "terminate" => AppAction::Terminate,
         "pause" => AppAction::Pause,
-        "resume" if control.keep.is_empty() && control.ask_again.is_empty() => AppAction::Resume,
+        "resume" if control.keep.is_empty() && control.ask_again.is_empty() && control.confirm.is_empty() => {
+            AppAction::Resume
+        }
         "resume" => AppAction::ResumeRepair,
         "resize" => AppAction::Resize,
         "upgrade" => AppAction::Upgrade,
@@ -268,7 +272,7 @@ pub(super) async fn control(
     let (request_id, reason) = (request_id(&headers, &name, &id), control.reason.unwrap_or_default());
     let sizes = control.sizes.into_iter().flatten().collect();
     let (action, rollback, force) = (action.into(), control.rollback, control.force == Some(true));
-    let Control { accept_changes, undone, keep, ask_again, .. } = control;
+    let Control { accept_changes, undone, keep, ask_again, confirm, .. } = control;
     let request = v1::AppControlRequest {
         request_id,
         id,
@@ -281,6 +285,7 @@ pub(super) async fn control(
         undone,
         keep,
         ask_again,
+        confirm,
     };
     let reply = client.control_app_session(request).await?;
     Ok(with_findings(no_content(), &reply.unchecked, &reply.warning))

@@ -368,7 +368,8 @@ impl v1::applications_server::Applications for AppsService {
             return Ok(Response::new(v1::AppControlReply::default()));
         }
         let mut reply = v1::AppControlReply::default();
-        if action == v1::AppAction::ResumeRepair || !request.keep.is_empty() || !request.ask_again.is_empty() {
+        let has_choices = [&request.keep, &request.ask_again, &request.confirm].iter().any(|it| !it.is_empty());
+        if action == v1::AppAction::ResumeRepair || has_choices {
             self.commit(&caller, Some(request_id), repairs::resume(&self.cluster, request)?).await?;
             return Ok(Response::new(reply));
         }

@@ -32,7 +32,6 @@ async fn add_paused(client: &Client, original: &str, id: &str) {
     let saved = call(client, async |mut apps| apps.snapshot(get.clone()).await).await.expect("a snapshot");
     let request = v1::AppRestoreRequest { app: saved.app, id: id.to_owned(), state: saved.state, ..Default::default() };
     call(client, async |mut apps| apps.restore(request.clone()).await).await.expect("restored");
-    control(client, id, v1::AppAction::Pause).await;
 }
 
 fn records(disks: &Disks, node: u64) -> Records {

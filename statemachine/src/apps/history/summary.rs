@@ -46,12 +46,12 @@ pub struct Summary {
 
 impl Summary {
     pub fn of(session: &SessionHead, revision: &Revision) -> Self {
-        let reason = match (&session.lifecycle.pause, &session.lifecycle.stop, &session.lifecycle.phase) {
+        let reason = match (session.lifecycle.pause_reason(), &session.lifecycle.stop, &session.lifecycle.phase) {
             (Some(pause), Some(_), _) => {
                 let remedy = "fix the cause and resume it, which retries a failed compensation, or terminate it";
-                format!("{}; its cleanup is unfinished: {remedy}", pause.reason)
+                format!("{pause}; its cleanup is unfinished: {remedy}")
             }
-            (Some(pause), None, _) => pause.reason.clone(),
+            (Some(pause), None, _) => pause,
             (_, Some(stop), _) => match session.children.first_awaited().filter(|_| session.placement.rules().stops) {
                 Some(child) => format!("stopping: {}; waiting for its child `{child}`", stop.reason),
                 None => format!("stopping: {}", stop.reason),

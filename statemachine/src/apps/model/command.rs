@@ -289,13 +289,16 @@ pub struct RewindRequest {
     pub rewind: Rewind,
 }
 
-/// Resumes a session with the operator's choices about the answers that its repair has left undecided.
+/// Resumes a session with the operator's choices about the answers and effects that its repair has left undecided.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumeRepair {
     pub id: SessionId,
     /// As in [`AppCommand::ResumeUndone`].
     pub undone: Vec<String>,
     pub choices: Choices,
+    /// The names of the effects that stay and may happen twice. From feature level 12 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub confirmed: Vec<String>,
 }
 
 /// Marks listed steps of a session as handled.

@@ -16,6 +16,8 @@ pub const ORIGINAL_LABEL: &str = "forked_from";
 pub const SCHEDULE_LABEL: &str = "schedule";
 /// The label of a session that a cluster's restore has continued. Its value is the time of the restored state.
 pub const RESTORED_LABEL: &str = "restored_from";
+/// The same value, on the sessions that had no pause before that restore.
+pub const PAUSED_BY_RESTORE_LABEL: &str = "paused_by_restore";
 /// The only label of a tombstone.
 pub const ERASED_LABEL: &str = "erased";
 /// The labels that the cluster sets. Its own values are ids, names and times.

@@ -16,7 +16,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Network, PROMPT};
 use serde::{Deserialize, Serialize};
 
-use super::interactions::ledger::{Answers, OpenUrls, Terms, Withdrawn};
+use super::interactions::ledger::{Answers, Choices, OpenUrls, Terms, Withdrawn};
 use super::{
     Attempt, Call, Checkpoint, Consent, Decision, Effects, Event, Fate, Original, Payload, RevisionId, StepOutcome,
 };
@@ -477,7 +477,7 @@ pub struct Rewind {
 pub struct RewindOptions {
     /// The JSON that the target step gets instead of running.
     pub result: Option<String>,
-    /// The effects and outputs past the line that may happen twice because of that result.
+    /// The effects and outputs past the line that may happen twice.
     pub confirmed: Vec<String>,
     /// The effects past the line that the operator has undone.
     pub undone: Vec<String>,
@@ -493,6 +493,9 @@ pub struct RewindOptions {
     /// Set if the calls past the line stay in effect, as `session repair` asks.
     #[serde(skip_serializing_if = "is_default", rename = "corrections")]
     pub repair: Option<RepairOptions>,
+    /// The choices for the answers past the line. From feature level 12 on, set for every rewind that is no repair.
+    #[serde(skip_serializing_if = "is_default")]
+    pub answers: Option<Choices>,
 }
 
 /// The options that only `session repair` has.
@@ -518,11 +521,30 @@ pub struct RepairOptions {
     /// The UUIDs past the line are renewed although the step gets a result.
     #[serde(skip_serializing_if = "is_default")]
     pub renews_uuids: bool,
+    /// The positions to which the plan cuts the roles. The children past them are held until the cut. From feature level 12 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub line: Vec<(RoleId, u64)>,
 }
 
 impl Rewind {
     pub fn repair(&self) -> Option<&RepairOptions> {
         self.options.as_ref()?.repair.as_ref()
+    }
+
+    pub(crate) fn answers(&self) -> Option<&Choices> {
+        self.options.as_ref()?.answers.as_ref()
+    }
+
+    /// Makes a repair hold the children past the line of its plan.
+    pub fn hold_children(&mut self, plan: &Rollback) {
+        if let Some(repair) = self.options.as_mut().and_then(|it| it.repair.as_mut()) {
+            repair.line = plan.cuts.iter().map(|cut| (cut.role, cut.to)).collect();
+        }
+    }
+
+    /// Whether it needs `Feature::Holds`.
+    pub(crate) fn uses_holds(&self) -> bool {
+        self.repair().is_some_and(|it| !it.line.is_empty())
     }
 
     pub fn request_id(&self) -> Option<RequestId> {

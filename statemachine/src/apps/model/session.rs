@@ -6,6 +6,7 @@
 pub(crate) mod activity;
 pub(crate) mod binding;
 pub(crate) mod flow;
+pub(crate) mod holds;
 pub(crate) mod lifecycle;
 pub(crate) mod offloaded;
 mod packing;
@@ -305,7 +306,7 @@ impl AppSession {
             && timers().all(|timer| timer.due <= signal.time)
             && journal.begun.is_empty()
             && self.children.unfinished.is_empty()
-            && self.lifecycle.pause.is_none();
+            && !self.lifecycle.is_halted();
         may_return.then_some(signal.time)
     }
 

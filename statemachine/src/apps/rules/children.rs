@@ -12,7 +12,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 
 use super::context::ApplyContext;
-use super::lifecycle::{scheduling, starting};
+use super::lifecycle::{holds, scheduling, starting};
 use crate::apps::model::interactions::children::ChildStage;
 use crate::apps::model::interactions::ledger::{LeftoverId, STARTED_KEY};
 use crate::apps::model::provenance::{Ancestor, PARENT_LABEL, Provenance, Starter};
@@ -139,6 +139,7 @@ fn start_child(
         sessions: parent.session_prefix().to_owned(),
         ..Start::default()
     };
+    let is_detached = request.detached;
     let depth = parent.children.parent.map_or(1, |parent| parent.depth + 1);
     let deployer = context.state.revision(parent.revision).map(|revision| &revision.spec.apps);
     let prefixes = || deployer.into_iter().chain([&parent.apps]);
@@ -164,6 +165,9 @@ fn start_child(
     };
     if let Ok(child) = started {
         context.change(child, |child, _, _| child.children.parent = Some(Parent { generation, depth }))?;
+        if !is_detached {
+            holds::inherit(context, generation, child);
+        }
     }
     let now = context.now;
     if matches!(started, Err(Refusal::QueueFull(_))) && context.level.has(Feature::Extensions) {
@@ -194,7 +198,9 @@ fn start_child(
         if must_notify {
             parent.notify(effects);
         }
-    })
+    })?;
+    holds::follow_repair(context, generation);
+    Ok(())
 }
 
 /// Handles a finished session: passes its outcome to its parent, and cancels its children.
@@ -215,6 +221,12 @@ pub(crate) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, out
         drop(context.change_head(parent.generation, |parent, _, effects| tell(parent, effects)));
     }
     cancel(context, &session.id, &session.children.unfinished);
+    // No call can claim a detached child that its repair holds any more.
+    for child in session.lifecycle.holds.iter().flat_map(|holds| &holds.children) {
+        if context.state.session(*child).is_some_and(|it| !it.lifecycle.is_stopping()) {
+            scheduling::cancel(context, *child, format!("its parent `{}` has ended during a repair", session.id));
+        }
+    }
 }
 
 /// Cancels the children that a session had when it began to stop. Children that its cleanup starts keep running.
@@ -223,6 +235,7 @@ pub(crate) fn follow_stop(context: &mut ApplyContext<'_>, generation: Generation
     if !context.state.session(generation).is_some_and(is_due) {
         return;
     }
+    holds::follow_stop(context, generation);
     let taken = context.change_head(generation, |session, _, _| {
         session.lifecycle.stop.iter_mut().for_each(|stop| stop.reached_children = true);
         let replays = session.lifecycle.stop.as_ref().is_some_and(|stop| !stop.cuts_replay);

@@ -6,6 +6,7 @@
 
 pub(crate) mod confinement;
 pub(crate) mod control;
+pub(crate) mod holds;
 pub mod moves;
 mod orphans;
 pub(crate) mod postponement;

@@ -42,9 +42,7 @@ impl EventWatch {
             }
             _ if status == self.status => None,
             Status::Waiting => Some(Kind::Waiting),
-            Status::Paused => {
-                session.lifecycle.pause.as_ref().map(|pause| Kind::Paused { reason: pause.reason.clone() })
-            }
+            Status::Paused => session.lifecycle.pause_reason().map(|reason| Kind::Paused { reason }),
             _ => None,
         });
         kinds

@@ -7,7 +7,7 @@ use rekindle_protocol::network::declared_name;
 use super::children::{self, request_child};
 use super::context::ApplyContext;
 use super::lifecycle::succession::finish_and_continue;
-use super::lifecycle::{reshaping, revisions};
+use super::lifecycle::{holds, reshaping, revisions};
 use super::placement::end_delegations;
 use super::signals::links;
 use super::signals::waits::{apply_note, prune_waits};
@@ -240,7 +240,7 @@ fn phase_after(session: &mut AppSession, release: &Release) -> Phase {
         session.placement.evicted = Some(session.placement.epoch);
     }
     match release {
-        _ if session.lifecycle.pause.is_some() => Phase::Paused,
+        _ if session.lifecycle.is_halted() => Phase::Paused,
         Release::Evicted { seen } if *seen == session.version => {
             session.past.roles.iter_mut().for_each(|role| role.journal.events.shrink_to_fit());
             session.past.activity.timeline.shrink_to_fit();
@@ -260,5 +260,6 @@ fn follow_report(context: &mut ApplyContext<'_>, report: &Report) {
     children::cancel_dropped(context, report.session);
     children::cancel_orphans(context, report);
     children::cancel_abandoned(context, report);
+    holds::follow_repair(context, report.session);
     revocations::follow(context, report);
 }

@@ -6,6 +6,7 @@
 //! and applies it ([`cuts`]). Operators' rewinds, repairs and forks take the same path ([`rewind`]).
 
 mod answers;
+mod confirmations;
 pub(crate) mod cuts;
 pub(crate) mod journals;
 pub(crate) mod kept_checkpoints;

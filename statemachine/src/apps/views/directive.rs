@@ -358,7 +358,7 @@ impl Notices {
             version: session.version,
             stop: session.lifecycle.stop.as_ref().map(|stop| stop.reason.clone()),
             cuts_replay: session.lifecycle.stop.as_ref().is_some_and(|stop| stop.cuts_replay),
-            pause: session.lifecycle.pause.is_some(),
+            pause: session.lifecycle.is_halted(),
             fired: session.timers.fired().collect(),
             grants: session.flow.grants().collect(),
             receipts: session

@@ -1,14 +1,17 @@
 //! Drives `session repair` after its rollback. The restarted roles reuse the outcomes of the calls that they repeat unchanged, in the
 //! original order. The effects that no role repeats are then compensated, or the session pauses if one cannot be undone.
 
+use std::collections::BTreeSet;
+
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::directive::Prognosis;
 use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced, Fate};
-use rekindle_statemachine::apps::rollback::ledger::{Class, Decision, LeftoverId, UrlState, Validity};
+use rekindle_statemachine::apps::rollback::ledger::{Class, Decision, LeftoverId};
+use rekindle_statemachine::printable::shell_word;
 
 use super::discrepancies::{self, holds_token};
-use crate::interactions::claims::repairs::{is_comparable, is_equal};
+use crate::interactions::claims::repairs::is_comparable;
 use crate::interactions::claims::rules::{Contest, Request, Ruling};
 use crate::interactions::{CallLog, StepTag};
 use crate::journal::Env;
@@ -51,14 +54,8 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores, is_fin
         None if is_finished => "the session now ends".to_owned(),
         None => "the session now waits".to_owned(),
     };
-    // The operator has named this step, and its role makes the same call again.
-    let is_resent = |role, it: &Displaced| {
-        it.open_repair().is_some_and(|repair| repair.validity == Validity::Wrong)
-            && contests().any(|new| new.request.role == role && is_equal(&new.request, it))
-    };
-    let urls =
-        if Mutant::RepairKeepsUrls.is_injected() { Vec::new() } else { stores.calls.state.changed_urls(&is_resent) };
-    let objection = objection(&cause, (!urls.is_empty(), &is_resent), env, &stores.calls);
+    let urls = if Mutant::RepairKeepsUrls.is_injected() { Vec::new() } else { stores.calls.state.changed_urls() };
+    let objection = objection(&cause, !urls.is_empty(), env, &stores.calls);
     if stores.calls.state.is_rehearsal {
         let open = stores.calls.state.leftovers().filter(|(.., it)| it.open_repair().is_some());
         let unclaimed = open.map(|(role, _, it)| (role, it.key.clone())).collect();
@@ -124,20 +121,9 @@ fn is_quiet(slots: &[Slot], env: &Env, calls: &CallLog) -> bool {
 
 /// The reason for a pause, unless every unclaimed effect can be compensated and safely repeated, or has an operator's consent,
 /// and no URL needs a decision.
-fn objection(
-    cause: &str,
-    (has_changed_url, is_resent): (bool, &impl Fn(RoleId, &Displaced) -> bool),
-    env: &Env,
-    calls: &CallLog,
-) -> Option<String> {
-    // A resume keeps the URL of a call that is sent again as it was. Below feature level 11, it keeps that of any call.
-    let is_held = |role, it: &Displaced| {
-        let is_undecided = calls.state.answers.as_ref().is_none_or(|answers| {
-            let mut urls = it.call.callbacks.iter().filter_map(|name| answers.urls.get(name));
-            is_resent(role, it) && urls.any(|url| url.state == UrlState::Unchanged)
-        });
-        is_undecided && holds_token(it, calls) && it.class().is_effect()
-    };
+fn objection(cause: &str, has_changed_url: bool, env: &Env, calls: &CallLog) -> Option<String> {
+    // Below feature level 11, a resume keeps the URL of any call.
+    let is_held = |it: &Displaced| calls.state.answers.is_none() && holds_token(it, calls) && it.class().is_effect();
     let is_unconfirmed = |it: &Displaced| it.repair.is_some_and(|it| !it.is_confirmed);
     let stays = |role, it: &Displaced| {
         let fate = it.corrected_fate(calls.edition_rules(role, env).keeps_failed_keys);
@@ -147,13 +133,13 @@ fn objection(
     open.retain(|(.., it)| it.consent != Consent::Given);
     open.sort_by_key(|(.., it)| it.call.place.rank);
     let (lasting, mut reused): (Vec<_>, Vec<_>) =
-        open.into_iter().partition(|(role, _, it)| stays(*role, it) || is_held(*role, it));
+        open.into_iter().partition(|(role, _, it)| stays(*role, it) || is_held(it));
     reused.retain(|(.., it)| it.may_rely_on_uuid() && is_unconfirmed(it));
     let (mut risks, mut hints) = (Vec::new(), String::new());
     if !lasting.is_empty() {
         risks.push(format!("leave behind {}", describe_all(&lasting)));
     }
-    if lasting.iter().any(|(role, _, it)| is_held(*role, it)) {
+    if lasting.iter().any(|(.., it)| is_held(it)) {
         hints.push_str(CALLBACK_HINT);
     }
     if has_changed_url {
@@ -167,11 +153,14 @@ fn objection(
     if risks.is_empty() || Mutant::RepairNeverPauses.is_injected() {
         return None;
     }
+    let needs_flags = env.rules.explicit_choices && calls.state.answers.is_some();
+    let names: BTreeSet<&str> = lasting.iter().filter(|_| needs_flags).map(|(.., it)| it.call.listed_name()).collect();
+    let flags = names.into_iter().map(|name| format!(" --confirm {}", shell_word(name)));
+    let arguments: String = std::iter::once(env.id_for_shell()).chain(flags).collect();
     Some(format!(
         "the repair would {}, because {cause}; nothing has been compensated{hints}\n\
-         hint: `rekindle session resume {}` compensates what it can, lists the rest in `orphaned_steps`, and then makes the new calls, which may repeat them{}",
+         hint: `rekindle session resume {arguments}` compensates what it can, lists the rest in `orphaned_steps`, and then makes the new calls, which may repeat them{}",
         risks.join(", and "),
-        env.id_for_shell(),
         discrepancies::undone_hint(&unclaimed_effects(calls), env, calls)
     ))
 }

@@ -125,7 +125,10 @@ impl Run {
             let paused = self.cluster.machine.apps().loaded_sessions();
             let summaries =
                 paused.filter(|it| it.lifecycle.phase == Phase::Paused).filter_map(|it| self.cluster.get(&it.id.0));
-            if let Some(reason) = summaries.map(|it| it.0.reason).find(|it| !it.starts_with("paused by a client")) {
+            let is_by_client = |reason: &str| {
+                ["paused by a client", "paused with its ancestor"].iter().any(|it| reason.starts_with(it))
+            };
+            if let Some(reason) = summaries.map(|it| it.0.reason).find(|it| !is_by_client(it)) {
                 return Err(reason);
             }
             let seen = std::mem::take(&mut self.agent.workers.seen);

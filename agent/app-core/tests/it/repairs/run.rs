@@ -8,9 +8,9 @@ use rand::{Rng, SeedableRng};
 use rekindle_app_core::ProcessId;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Host, ResumeRepair};
-use rekindle_statemachine::apps::directive::Assignment;
+use rekindle_statemachine::apps::directive::{Assignment, Notices};
 use rekindle_statemachine::apps::inbox::Delivery;
-use rekindle_statemachine::apps::journal::{Event, Record, Report};
+use rekindle_statemachine::apps::journal::{Event, Record, Release, Report};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Revision, RevisionSpec};
 use rekindle_statemachine::apps::rollback::effects::Fate;
@@ -57,7 +57,7 @@ enum Move {
     Perform(InstanceId, usize),
     Commit,
     Wake,
-    EndChild,
+    RunChild(Generation),
 }
 
 struct Seat {
@@ -110,8 +110,12 @@ pub(super) struct Run {
     has_paused: bool,
     /// The agent of the children, for which the run itself reports.
     child_host: Host,
-    /// The unfinished children, with their results.
-    children: VecDeque<(Generation, u64)>,
+    /// The children so far.
+    children: Vec<Generation>,
+    /// The index of the entry that has asked for the repair.
+    repaired_at: Option<u64>,
+    /// The results of the children that have started before that entry, and have acted after it.
+    late_results: Vec<u64>,
 }
 
 impl Run {
@@ -163,7 +167,9 @@ impl Run {
             keys_before: 0,
             has_paused: false,
             child_host,
-            children: VecDeque::new(),
+            children: Vec::new(),
+            repaired_at: None,
+            late_results: Vec::new(),
         }
     }
 
@@ -251,13 +257,24 @@ impl Run {
         Choices { kept: Vec::new(), asked_again: names }
     }
 
-    /// Decides about the approvals only if a plain resume is refused.
+    /// Confirms what the pause names, and decides about the approvals, only if a plain resume is refused.
     fn resume(&mut self) -> Result<(), String> {
-        let Err(refusal) = self.cluster.control(SESSION, Action::Resume) else { return Ok(()) };
+        let reason = self.cluster.get(SESSION).expect("it exists").0.reason;
+        let Err(refusal) = self.cluster.control(SESSION, Action::Resume) else {
+            let repeats = reason.starts_with("the repair would leave behind");
+            return if repeats { Err(format!("a resume without a flag has accepted: {reason}")) } else { Ok(()) };
+        };
+        let named = reason.split("--confirm ").skip(1).filter_map(|rest| rest.split([' ', '`']).next());
+        let confirmed = named.map(|name| name.trim_matches('\'').to_owned()).collect();
         let signals = self.world.approver.letters.iter().map(|it| signal_name(it.call));
         let names = signals.chain(["callback".to_owned(), REPLY.to_owned()]);
         let choices = self.choose(names.filter(|it| refusal.to_string().contains(&format!("`--keep {it}`"))).collect());
-        let command = AppCommand::ResumeRepair(Box::new(ResumeRepair { id: id(SESSION), undone: Vec::new(), choices }));
+        let command = AppCommand::ResumeRepair(Box::new(ResumeRepair {
+            id: id(SESSION),
+            undone: Vec::new(),
+            choices,
+            confirmed,
+        }));
         self.cluster.apply(command).map(drop).map_err(|second| format!("`{refusal}` is followed by `{second}`"))
     }
 
@@ -271,7 +288,9 @@ impl Run {
     fn moves(&self) -> Vec<Move> {
         let mut moves = Vec::from_iter((!self.agent.from_leader.is_empty()).then_some(Move::Direct));
         moves.extend((!self.agent.to_leader.is_empty()).then_some(Move::Commit));
-        moves.extend((!self.children.is_empty()).then_some(Move::EndChild));
+        let apps = self.cluster.machine.apps();
+        let can_run = |child: &Generation| apps.loaded(*child).is_some_and(|it| it.lifecycle.phase != Phase::Paused);
+        moves.extend(self.children.iter().copied().filter(can_run).map(Move::RunChild));
         for (id, Seat { inbox, instance, .. }) in &self.agent.workers.0 {
             moves.extend((!inbox.is_empty()).then_some(Move::Read(*id)));
             moves.extend((!instance.out.is_empty()).then_some(Move::Write(*id)));
@@ -294,15 +313,10 @@ impl Run {
             Move::Wake => {
                 let wake = AppCommand::Wake { session: self.generation, host: Some(self.agent.host.clone()) };
                 self.cluster.apply(wake).expect("an unfinished session");
-                self.run_child(Generation(self.cluster.entries));
+                let child = Generation(self.cluster.entries);
+                self.children.extend(self.cluster.machine.apps().loaded(child).map(|_| child));
             }
-            Move::EndChild => {
-                let (session, result) = self.children.pop_front().expect("a child");
-                let epoch = self.cluster.machine.apps().loaded(session).expect("an unfinished child").placement.epoch;
-                let records = vec![Record::Finish { result: Some(Payload::json(result.to_string())) }];
-                let report = Report { session, epoch, sequence: 1, records };
-                self.cluster.apply(AppCommand::Report(report)).expect("an assigned child");
-            }
+            Move::RunChild(child) => self.run_child(child),
             Move::Read(id) => {
                 let seat = seats.get_mut(&id).expect("a seat");
                 for Frame { header, body, .. } in seat.inbox.drain(..) {
@@ -321,13 +335,26 @@ impl Run {
         self.agent.poll(&self.cluster);
     }
 
-    /// Lets a child take effect, if this entry has started one.
+    /// Assigns a child, or reports for its agent. Unless it is held or cancelled, the child takes effect and returns.
     fn run_child(&mut self, session: Generation) {
-        let Some(child) = self.cluster.machine.apps().loaded(session).map(Assignment::from) else { return };
-        let (account, argument) = parse(&child.input.data);
-        let result = self.world.provider.perform(child.id.0, Request { kind: Kind::Child, account, argument }, false);
-        self.children.push_back((session, result));
-        self.cluster.apply(AppCommand::Wake { session, host: Some(self.child_host.clone()) }).expect("a child");
+        let child = self.cluster.machine.apps().loaded(session).expect("an unfinished child");
+        if child.host().is_none() {
+            self.cluster.apply(AppCommand::Wake { session, host: Some(self.child_host.clone()) }).expect("a child");
+            return;
+        }
+        let (Assignment { id, input, epoch, sequence, .. }, notices) = (Assignment::from(child), Notices::from(child));
+        let record = if notices.stop.is_some() {
+            Record::Finish { result: None }
+        } else if notices.pause {
+            Record::Release(Release::Moved)
+        } else {
+            let (account, argument) = parse(&input.data);
+            let result = self.world.provider.perform(id.0, Request { kind: Kind::Child, account, argument }, false);
+            self.late_results.extend((Some(session.0) < self.repaired_at).then_some(result));
+            Record::Finish { result: Some(Payload::json(result.to_string())) }
+        };
+        let report = Report { session, epoch, sequence: sequence + 1, records: vec![record] };
+        self.cluster.apply(AppCommand::Report(report)).expect("an assigned child");
     }
 
     /// Lets time pass, unless the client or the operator has something to do.
@@ -396,8 +423,11 @@ impl Run {
             let stays = name["ask-".len()..].parse().is_ok_and(|it: usize| first.get(&it) == corrected.get(&it));
             if stays { &mut choices.kept } else { &mut choices.asked_again }.push(name);
         }
-        let request = RewindRequest { id: id(SESSION), rewind: rewind(choices) };
+        let mut request = RewindRequest { id: id(SESSION), rewind: rewind(choices) };
+        request.rewind.hold_children(&saved.plan(&spec, &request.rewind, true, now).expect("a plan"));
         self.cluster.apply(AppCommand::Rewind(Box::new(request))).expect("accepted");
+        // A child may have acted between a repair that its agent has dropped and this one.
+        (self.repaired_at, self.late_results) = (Some(self.cluster.entries), Vec::new());
         (self.world.is_corrected, self.keys_before) = (true, self.world.provider.results.len());
         true
     }
@@ -460,6 +490,8 @@ impl Run {
             |values: &Values| values.iter().map(|(call, it)| (*call, FIRST_RECEIPT.min(*it))).collect::<Vec<_>>();
         if provider.has_reused_key {
             Err("a changed call has got the idempotency key of an effect that stays".to_owned())
+        } else if self.late_results.iter().any(|late| result.iter().flat_map(Values::values).all(|it| it != late)) {
+            Err("a child has acted after the repair, and no call has claimed it".to_owned())
         } else if self.has_paused {
             Ok(End::Paused)
         } else if provider.is_corrupt {

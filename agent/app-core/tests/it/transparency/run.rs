@@ -340,6 +340,8 @@ impl<'a> Run<'a> {
         let Some(child) = self.cluster.machine.apps().loaded(session).map(Assignment::from) else { return };
         self.trace(|| format!("child {} starts", child.id));
         let request = self.outside.requests.iter().rfind(|it| it.text.as_bytes() == &child.input.data[..]).cloned();
+        // The model's children act at their start, also those that inherit a pause.
+        drop(self.cluster.control(&child.id.0, Action::Resume));
         let effect = self.outside.perform(&request.expect("a requested child"), child.id.0, false);
         self.children.push_back((session, effect));
         let host = self.child_host.get_or_insert_with(|| self.cluster.register("west", 1)).clone();

@@ -252,8 +252,8 @@ impl<'a> Report<'a> {
         }
         let app = shown(&shell_word(args.app.as_deref().unwrap_or_default()));
         format!(
-            "hint: `rekindle session list --app {app} --status paused` shows those that have paused; read the reason of each, and \
-             continue it with `rekindle session resume ID`"
+            "hint: `rekindle session list --app {app} --status paused` shows those that have paused; the reason of each has \
+             the command that continues it"
         )
     }
 

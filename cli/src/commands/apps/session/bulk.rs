@@ -15,6 +15,7 @@ use rekindle_console::terminal::output::{Output, shown, tabulate};
 use rekindle_console::terminal::progress_bar::ProgressBar;
 use rekindle_proto::v1::{self, AppAction, AppStatus};
 use rekindle_rpc::{Client, ClientError};
+use rekindle_statemachine::apps::provenance::PAUSED_BY_RESTORE_LABEL;
 use serde::{Serialize, Serializer};
 
 use super::deletion::{self, Left};
@@ -131,10 +132,18 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
         Session::Resume { session: None, bulk, rollback, accept_changes, answers, why, .. } => {
             request.reason = why.text();
             (request.keep, request.ask_again) = (answers.keep.clone(), answers.ask_again.clone());
+            request.confirm.clone_from(&answers.confirm);
             request.rollback = *rollback;
             request.accept_changes = *accept_changes;
             let is_for_stranded = *accept_changes && bulk.filter.stranded;
-            (bulk, answers.action(), "resumed", if is_for_stranded { &UNFINISHED } else { &[AppStatus::Paused] })
+            // A restored session shows its pause only once the steps that were running in the backup are accounted for.
+            let is_for_restored = bulk.filter.label.iter().any(|(key, _)| key == PAUSED_BY_RESTORE_LABEL);
+            (
+                bulk,
+                answers.action(),
+                "resumed",
+                if is_for_stranded || is_for_restored { &UNFINISHED } else { &[AppStatus::Paused] },
+            )
         }
         Session::App(AppSession::Export { session: None, bulk, to }) => {
             let statuses = [UNFINISHED, FINISHED].concat();

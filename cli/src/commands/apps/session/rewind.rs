@@ -28,9 +28,9 @@ pub(crate) fn request(id: &str, point: &RewindPoint, dry_run: bool) -> v1::AppRe
 }
 
 pub(crate) fn with_repair(request: v1::AppRewindRequest, repair: &Repair) -> Result<v1::AppRewindRequest> {
-    let Repair { result, confirm, undone, force } = repair.clone();
+    let Repair { result, confirm, undone, keep, ask_again, force } = repair.clone();
     let result = result.map(|argument| read_json("--result", &argument)).transpose()?.map(|json| json.get().to_owned());
-    Ok(v1::AppRewindRequest { result, confirm, undone, force, ..request })
+    Ok(v1::AppRewindRequest { result, confirm, undone, keep, ask_again, force, ..request })
 }
 
 pub(crate) fn warn_of_trial(id: &str, reason: &str, warning: &str) {

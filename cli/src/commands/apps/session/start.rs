@@ -13,6 +13,7 @@ use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_statemachine::apps::workflows::qualified;
+use rekindle_statemachine::printable::shell_word;
 use serde_json::json;
 
 use super::await_result;
@@ -47,7 +48,16 @@ impl Launch {
         let (id, signals) = (self.request.id.clone(), !self.request.signal.is_empty());
         let created = if let Some(state) = self.snapshot {
             let v1::AppStartRequest { app, id, timeout_ms, labels, .. } = self.request;
-            client.restore_app_session(v1::AppRestoreRequest { app, id, state, timeout_ms, labels }).await?
+            let request = v1::AppRestoreRequest { app, id: id.clone(), state, timeout_ms, labels };
+            let created = client.restore_app_session(request).await?;
+            if created && client.get_app_session(&id).await?.status() == v1::AppStatus::Paused {
+                let id = shell_word(&id);
+                say(&format!(
+                    "the session is paused, because its original may have got further since the snapshot\n\
+                     hint: `rekindle session show {id} --steps` lists its work so far, and `rekindle session resume {id}` continues it"
+                ));
+            }
+            created
         } else {
             let reply = client.start_app_session(self.request).await?;
             if !reply.debounced_id.is_empty() {

@@ -126,6 +126,7 @@ def test_a_snapshot_file_of_format_1_still_starts(cluster, client, job):
     (job / "jobs.scr").write_text((JOBS / "jobs.scr").read_text().replace("24h", "876000h"))
     cluster.cli("session", "start", job / "pay.toml", "--session", "copy", "--from", JOBS / "pay-snapshot-1.json")
     handle = client.session("copy")
+    handle.resume()
     (question,) = handle.status().questions
     assert question.payload == 7
     handle.signal("manager", "approve")

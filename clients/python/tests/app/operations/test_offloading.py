@@ -59,6 +59,7 @@ def test_an_offloaded_session_is_read_checked_forked_saved_and_woken_as_before(t
             chat = client.session("chat")
             assert restored.metrics("restored")["rekindle_offloaded_sessions"] == 1
             assert "restored from a backup" in list(chat.logs(follow=False))[-1].text
+            restored.resume_restored()
             chat.request("say", "bye", timeout=TIMEOUT)
             assert chat.result(TIMEOUT) == [["ONE", BLOB + 3], ["TWO", 3]]
 

@@ -121,7 +121,7 @@ def test_the_timeline_tells_which_steps_a_rewind_refuses(shop):
 def test_the_timeline_calls_neither_a_rewind_an_error_nor_a_wait_a_timer(shop):
     start(shop, "rounds", "rewound")
     until(lambda: shop.json("session", "show", "rewound")["questions"])
-    shop.cli("session", "rewind", "rewound", "--step", "second")
+    shop.cli("session", "rewind", "rewound", "--step", "second", "--confirm", "second")
     printed = shop.cli("session", "show", "rewound", "--steps").stdout
     assert re.search(r"recovery +rewind *\n +cause: ", printed) and "error:" not in printed
     assert re.search("wait +wait for go", printed) and "timer" not in printed
@@ -150,6 +150,7 @@ def test_a_restore_marks_the_sessions_that_it_continues(shop, tmp_path):
     assert time in printed.stderr and "tokens that were revoked" in printed.stderr
     assert time in shop.cli("cluster", "snapshot", "verify", backup).stdout
     with Cluster(tmp_path, nodes=1, snapshot=backup) as restored, restored.client() as client:
+        restored.resume_restored()
         client.session("saved").send("go")
         client.session("saved").result(TIMEOUT)
         start(restored, "wait", "later")

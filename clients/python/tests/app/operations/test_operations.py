@@ -82,6 +82,7 @@ def test_a_cluster_is_rebuilt_from_one_node_while_a_session_runs(tmp_path):
 
         old.start_agent("next", "--endpoints", endpoint)
         (tmp_path / "finish").touch()
+        old.resume_restored("--endpoints", endpoint)
         with rekindle.Client([endpoint], timeout=TIMEOUT) as new:
             assert new.session(running.id).result(TIMEOUT) == "done"
             assert [step.attempts for step in new.session(running.id).status().steps if step.name == "flaky"] == [3]

@@ -1,5 +1,6 @@
 """A cluster that is restored from a backup which is older than its last work."""
 
+import re
 import time
 from pathlib import Path
 
@@ -34,7 +35,7 @@ app.schedule("0 0 29 2 *", workflow=clock)
 """
 
 
-def test_a_paused_restore_runs_nothing_until_resumed_and_keeps_real_time(tmp_path: Path) -> None:
+def test_a_restore_runs_nothing_until_resumed_and_keeps_real_time(tmp_path: Path) -> None:
     for name in ("code", "old", "new"):
         (tmp_path / name).mkdir()
     (tmp_path / "code" / "app.py").write_text(APP)
@@ -42,6 +43,7 @@ def test_a_paused_restore_runs_nothing_until_resumed_and_keeps_real_time(tmp_pat
     with Cluster(tmp_path / "old", nodes=1) as old, old.client() as client:
         old.deploy(tmp_path / "code" / "app.py")
         order = client.start("shop.order", str(ledger), id="order")
+        client.start("shop.order", str(ledger), id="earlier").pause("disputed")
         # On a slow machine, a session may time out before it is in the backup.
         for age in (BACKUP_AGE_S << doublings for doublings in range(5)):
             limited = client.start("shop.order", str(ledger), timeout=age)
@@ -53,7 +55,7 @@ def test_a_paused_restore_runs_nothing_until_resumed_and_keeps_real_time(tmp_pat
         order.result(TIMEOUT)
     until(lambda: time.time() > saved + age)
 
-    with Cluster(tmp_path / "new", nodes=1, snapshot=backup, restore_flags=["--paused"]) as new, new.client() as client:
+    with Cluster(tmp_path / "new", nodes=1, snapshot=backup) as new, new.client() as client:
         order = client.session("order")
         order.send("pay")
         before = time.time()
@@ -64,8 +66,15 @@ def test_a_paused_restore_runs_nothing_until_resumed_and_keeps_real_time(tmp_pat
         assert new.json("schedule", "list")["schedules"][0]["paused"]
         (key,) = ledger.read_text().split()
 
-        order.resume()
+        (listing,) = re.findall(r"^  rekindle (session list .*)", new.restore_output, re.MULTILINE)
+        assert {session["id"] for session in new.json(*listing.split())["sessions"]} == {"order", limited.id}
+        new.resume_restored()
         order.result(TIMEOUT)
+        assert client.session("earlier").status().reason == "disputed"
+        until(lambda: client.session(limited.id).status().status == "timed_out")
+        (resume,) = re.findall(r"rekindle (schedule resume .*)", new.restore_output)
+        new.cli(*resume.split())
+        assert not new.json("schedule", "list")["schedules"][0]["paused"]
         assert ledger.read_text().split() == [key, key]
         marked = new.json("session", "list", "--label", f"restored_from={order.status().labels['restored_from']}")
         assert {"order", limited.id} <= {session["id"] for session in marked["sessions"]}

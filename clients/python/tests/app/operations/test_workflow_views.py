@@ -281,6 +281,8 @@ def test_a_step_gets_another_result(dev, page):
     until(lambda: page.click("Resume") or page.browser.evaluate("Boolean(document.querySelector('dialog[open]'))"))
     page.reads("The answer close still counts", "dialog[open]")
     assert "was not resumed" not in page.visible_text("dialog[open]")
+    page.reads("charge stays in effect, and may happen twice", "dialog[open]")
+    page.browser.evaluate("document.getElementById('confirm-0').click()")
     page.click("Resume the session")
     page.reads("109", "#signals")
     page.reads("still in effect", "#timeline")

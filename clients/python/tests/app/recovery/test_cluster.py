@@ -416,6 +416,7 @@ def test_a_snapshot_restores_finished_and_waiting_sessions(cluster, start, effec
     with Cluster(tmp_path, nodes=1, snapshot=tmp_path / "snapshot") as restored, restored.client() as client:
         assert not client.start("scenarios", id=finished.id).created
         assert client.session(finished.id).result(TIMEOUT) == "kept"
+        restored.resume_restored()
         client.session(waiting.id).signal("person", "answer", "restored")
         assert client.session(waiting.id).result(TIMEOUT) == ["asked", 1, "restored"]
     assert effects() == before

@@ -222,7 +222,7 @@ def test_an_old_approval_does_not_count_for_a_changed_mail(admin):
     handle.repair("score", result=1, ask_again=["callback"])
     assert "would leave behind step `mail(" in pause(handle)
     assert len(URLS[handle.id]) == 1
-    handle.resume()
+    handle.resume(confirm=["mail"])
     assert mailed(handle, 2) != url and len(KEYS[handle.id]) == 2
     approve(handle, False)
     assert finish(handle, [5, 5, 1]) == [[5, 5, 1], False]
@@ -313,7 +313,7 @@ def test_resolved_steps_leave_the_list_also_in_the_history(cluster, admin):
         asks(handle, "end", old)
         handle.repair("rate", result=new)
         pause(handle)
-        handle.resume()
+        handle.resume(confirm=["mail"])
         asks(handle, "end", new)
         assert is_listed()
         if new == 9:

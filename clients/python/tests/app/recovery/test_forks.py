@@ -244,7 +244,7 @@ def test_a_returned_role_runs_again_only_if_it_goes_back(cluster, client):
     assert (cut["role"], cut["reason"]) == ("editor", "it is rewound to before step `0/step/edit/1`")
     assert finish(original.fork(step="edit")) == first.payload
     assert finish(original.fork(step="dream")) != first.payload
-    original.rewind(step="dream")
+    original.rewind(step="dream", confirm=["dream", "edit"])
     assert finish(original, first.number) != first.payload
 
 

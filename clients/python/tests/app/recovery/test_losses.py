@@ -139,7 +139,7 @@ def test_a_rewound_step_that_still_succeeds_is_compensated_and_not_listed(start,
     handle = start("overrunning")
     until(lambda: (tmp_path / "lingering").exists() and (handle.status().questions or not times_out))
     (tmp_path / "hurry").unlink(missing_ok=True)
-    for plan in (handle.rewind(step="timeout"), *until(lambda: handle.status().rollbacks)):
+    for plan in (handle.rewind(step="timeout", confirm=["timeout", *["linger"] * times_out]), *until(lambda: handle.status().rollbacks)):
         assert [step.fate for step in plan.steps if step.name == "linger"] == [fate]
     (tmp_path / "finish").touch()
     until(lambda: effects(tmp_path)["release"])

@@ -94,12 +94,12 @@ def test_a_rewind_to_new_code_first_replays_what_it_keeps(cluster):
     revision = kept.status().revision
     deploy(cluster, '"first"', '"other"')
     with pytest.raises(ClientError, match="step `first`.*step `other`") as refusal:
-        kept.rewind(step="second", upgrade=True)
+        kept.rewind(step="second", upgrade=True, confirm=["second"])
     assert (refusal.value.code, kept.status().revision) == ("INCOMPATIBLE", revision)
-    cluster.cli("session", "rewind", forced.id, "--step", "second", "--upgrade", "--force")
+    cluster.cli("session", "rewind", forced.id, "--step", "second", "--upgrade", "--force", "--confirm", "second")
     until(lambda: forced.status() == "paused")
     deploy(cluster, '"second"', '"other"')
-    kept.rewind(step="second", upgrade=True)
+    kept.rewind(step="second", upgrade=True, confirm=["second"])
     kept.send("finish")
     assert kept.result(TIMEOUT) == ["first", "other"]
 

@@ -174,7 +174,8 @@ def pause(handle):
 
 def mailed(handle, count):
     """The URL in the last of that many mails, once its step has ended."""
-    until(lambda: len(URLS[handle.id]) == count and all(it.succeeded for it in handle.status().steps))
+    until(lambda: len(URLS[handle.id]) == count)
+    until(lambda: (steps := handle.status().steps) and all(it.succeeded for it in steps) and "mail" in [it.name for it in steps])
     return URLS[handle.id][-1]
 
 
@@ -212,7 +213,7 @@ def test_an_answer_during_the_pause_needs_a_decision(cluster, admin, decision, e
     with pytest.raises(InvalidRequest, match="`--keep approve`.*`--ask-again approve`") as refusal:
         handle.resume()
     assert "note" not in str(refusal.value)
-    cluster.cli("session", "resume", handle.id, decision, "approve")
+    cluster.cli("session", "resume", handle.id, decision, "approve", "--confirm", "mail")
     mailed(handle, 2)
     if expected == "new":
         handle.send("approve", "new", question=asks(handle, "approve").number)
@@ -225,7 +226,7 @@ def test_another_signal_does_not_hold_up_the_resume(admin):
     handle.repair("quote", result=900)
     pause(handle)
     handle.send("note", "unrelated")
-    handle.resume()
+    handle.resume(confirm=["mail"])
     handle.send("approve", "new")
     assert handle.result(TIMEOUT) == [900, "new", "unrelated"]
 
@@ -260,12 +261,14 @@ def test_a_kept_url_answers_the_changed_question(admin, is_in_advance):
 
 
 @pytest.mark.parametrize("is_replaced", [False, True], ids=["kept", "replaced"])
-def test_a_mail_that_is_sent_again_unchanged_keeps_its_url_unless_the_operator_replaces_it(admin, is_replaced):
+def test_the_url_in_a_mail_that_is_sent_again_unchanged_needs_a_decision(admin, is_replaced):
     handle = admin.start(page, True)
     url = mailed(handle, 1)
     handle.repair("mail", confirm=["mail"])
-    assert "is still valid" in pause(handle)
-    handle.resume(ask_again=["callback"] * is_replaced)
+    assert "reuse the URL" in pause(handle)
+    with pytest.raises(InvalidRequest, match="--keep callback"):
+        handle.resume()
+    handle.resume(**{"ask_again" if is_replaced else "keep": ["callback"]})
     assert (mailed(handle, 2) != url) == is_replaced
     visit(URLS[handle.id][-1], "yes")
     assert handle.result(TIMEOUT) == [100, "yes"]
@@ -292,7 +295,7 @@ def test_one_command_repairs_a_family_and_the_link_in_its_changed_mail_is_replac
     report = cluster.json(*command, "--role", "judge")
     assert [(it["revision"], it["sessions"]) for it in report["revisions"]] == [(1, [handle.id])]
     pause(handle)
-    handle.resume()
+    handle.resume(confirm=["mail"])
     new = mailed(handle, 2)
     assert "This link was withdrawn" in visit(old)[1]
 
@@ -301,7 +304,7 @@ def test_one_command_repairs_a_family_and_the_link_in_its_changed_mail_is_replac
     assert visit(new, {"label": "approve"})[0] == 200
     with pytest.raises(InvalidRequest, match="`--keep approve`"):
         handle.resume()
-    handle.resume(ask_again=["callback"])
+    handle.resume(ask_again=["callback"], confirm=["mail"])
     newest = mailed(handle, 3)
     asks(handle, "ask", "order")
     assert [visit(url, {"label": "approve"})[0] for url in (new, newest)] == [404, 200]
@@ -355,10 +358,10 @@ def test_a_bad_release_says_how_to_continue_the_sessions_that_pause(cluster, adm
     PRICES[handle.id] = 900
     command = bad_release(f"{app.name}.offer", "quote", start_of(handle))
     assert "`--confirm NAME`" in cluster.cli(*command, "--dry-run").stdout
-    listing, resume = re.findall(r"`rekindle (session .+?)`", cluster.cli(*command).stdout)
-    pause(handle)
+    [listing] = re.findall(r"`rekindle (session .+?)`", cluster.cli(*command).stdout)
+    [resume] = re.findall(r"`rekindle (session resume .+?)`", pause(handle))
     assert handle.id in cluster.cli(*shlex.split(listing)).stdout
-    cluster.cli(*shlex.split(resume.replace("ID", handle.id)))
+    cluster.cli(*shlex.split(resume))
     mailed(handle, 2)
     handle.terminate()
 

@@ -204,7 +204,7 @@ def test_a_verdict_before_a_checkpoint_is_corrected_alone(admin, verdict):
     handle.repair("price", role="judge[1]", result=verdict)
     if verdict == 1:
         until(lambda: "would leave behind step `mail(" in handle.status().reason)
-        handle.resume()
+        handle.resume(confirm=["mail"])
         until(lambda: len(URLS[handle.id]) == 2)
     handle.signal("manager", "approve", question=asks(handle, "ask", verdict > 5, question.number).number)
     assert handle.result(TIMEOUT) == (verdict > 5)

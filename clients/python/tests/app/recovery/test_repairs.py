@@ -99,7 +99,7 @@ def fates(plan):
 def test_a_charge_past_the_line_is_listed_and_shown_as_still_in_effect(case, cluster, app):
     handle = case.start(f"{app}.bill")
     case.asks()
-    plan = cluster.cli("session", "rewind", handle.id, "--step=rate").stdout
+    plan = cluster.cli("session", "rewind", handle.id, "--step=rate", "--confirm=charge").stdout
     assert "reads and failed steps:\n  step rate" in plan and "may happen twice:\n  step charge" in plan
     case.asks()
     assert case.finish() == 190
@@ -116,7 +116,7 @@ def test_an_equal_call_of_a_step_in_doubt_keeps_its_key(case, app, undone, fate,
     handle = case.start(f"{app}.bill", "charge.unsure")
     assert case.asks() == 0
     case.mend()
-    assert fates(handle.rewind(step="rate", undone=undone)) == {"rate": "repeated", "charge": fate}
+    assert fates(handle.rewind(step="rate", undone=undone, confirm=[] if undone else ["charge"])) == {"rate": "repeated", "charge": fate}
     assert (case.asks(), case.finish()) == (190, 190)
     assert (case.keys("charge"), case.orphans()) == (keys, orphans)
 

@@ -41,7 +41,7 @@ def test_a_rewind_of_a_role_stops_at_a_checkpoint_that_was_not_saved(cluster, mo
     with app.serve(endpoints=cluster.endpoints) as client:
         handle = client.start(bill)
         until(lambda: handle.status().questions)
-        assert len(handle.rewind(role="bill").steps) == len(repeated)
+        assert len(handle.rewind(role="bill", confirm=["charge"]).steps) == len(repeated)
         handle.send("end")
         handle.result(TIMEOUT)
     assert charged == [0, 1, 2, *repeated]
@@ -58,7 +58,8 @@ def test_a_retried_rewind_gets_its_own_plan(cluster):
 
     with app.serve(endpoints=cluster.endpoints) as client:
         handle = client.start(order)
-        requests = [apps_pb2.AppRewindRequest(request_id=os.urandom(16), id=handle.id, step=it) for it in ("first", "second")]
+        steps = ["first", "second"]
+        requests = [apps_pb2.AppRewindRequest(request_id=os.urandom(16), id=handle.id, step=it, confirm=steps) for it in steps]
         for count, request in enumerate(requests):
             until(lambda count=count: len((info := handle.status()).rollbacks) == count and info.questions)
             call(client, "Rewind", request)

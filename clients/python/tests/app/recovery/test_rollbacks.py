@@ -167,7 +167,7 @@ def test_a_rewind_compensates_and_repeats_the_steps_past_the_line(cluster, clien
     assert fates == {"charge": "compensated", "ship": "uncompensated", "mail": "uncompensated"}
     before = effects(tmp_path)
 
-    handle.rewind("shop", step="charge", upgrade=upgrade)
+    handle.rewind("shop", step="charge", upgrade=upgrade, confirm=["ship", "mail"])
     until(lambda: any(question.number != first.number for question in handle.status().questions))
     with pytest.raises(rekindle.StaleQuestion):
         handle.signal("clerk", "ok", question=first)

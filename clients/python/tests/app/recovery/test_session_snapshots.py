@@ -34,8 +34,11 @@ def test_a_waiting_session_continues_on_another_cluster(tmp_path):
     with cluster_in(tmp_path / "second") as cluster, cluster.client() as client:
         cluster.deploy(JOBS / "booking.py")
         for id in ("approved", "approved", "cancelled"):
-            cluster.cli("session", "start", "--app", "booking", "--session", id, "--from", file)
+            printed = cluster.cli("session", "start", "--app", "booking", "--session", id, "--from", file)
+        assert "`rekindle session resume cancelled`" in printed.stderr
         client.session("approved").signal("manager", "approve")
+        assert client.session("approved").status().status == "paused"
+        client.session("approved").resume()
         assert client.session("approved").result(timeout=TIMEOUT) == result
         assert effects.read_text() == "reserve\n"
         client.session("cancelled").cancel()
@@ -57,6 +60,7 @@ def test_a_running_pool_is_copied_and_a_wrong_file_is_rejected(tmp_path):
         assert saved["positions"]["writer"] > 50
 
         cluster.cli("session", "start", "--app", "score", "--session", "copy", "--from", file)
+        client.session("copy").resume()
         copy = client.session("copy")
         next(iter(copy.outputs("writer")))
         count = finish_pool(copy, tmp_path / "limit")

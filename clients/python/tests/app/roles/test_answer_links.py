@@ -162,7 +162,7 @@ def test_a_rewind_asks_again_and_a_fork_borrows_only_an_answered_link(cluster, c
     assert f"/{fork.id}/" in own and http(second.replace(job.handle.id, fork.id), APPROVE)[0] == 404
     http(own, {"label": "remark", "payload": "fork"})
     assert fork.result(TIMEOUT) == [["approve", None], ["remark", "fork"]]
-    job.handle.rewind("shop", step="note", force=True)
+    job.handle.rewind("shop", step="note", force=True, confirm=["mail"])
     assert "Already answered" in http(first)[1]
     again = until(lambda: [url for url in job.mail() if "<form" in http(url)[1]])
     http(again[0], {"label": "remark", "payload": "original"})

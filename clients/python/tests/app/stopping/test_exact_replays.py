@@ -84,7 +84,7 @@ def test_a_trial_a_fork_and_a_rewind_fire_the_timers_before_their_line(provider,
         until(lambda: handle.status().questions)
         cluster.cli("session", "export", handle.id, "--to", tmp_path)
         fork = handle.fork(step="decide")
-        handle.rewind(step="decide")
+        handle.rewind(step="decide", confirm=["decide"])
         for session in (handle, fork):
             session.send("end")
             assert session.result(TIMEOUT, or_paused=True) is True

@@ -121,6 +121,7 @@ def test_a_backup_contains_the_values_of_waiting_and_finished_sessions(cluster, 
     delete(cluster, finished)
     with Cluster(tmp_path, nodes=1, snapshot=tmp_path / "snapshot", blobs=tmp_path / "blobs") as restored:
         with restored.client() as other:
+            restored.resume_restored()
             other.session(waiting.id).signal("person", "note", "")
             for handle in map(other.session, (finished.id, waiting.id)):
                 assert handle.result(TIMEOUT, or_paused=True) == expected(TEXT, 1)

@@ -38,6 +38,8 @@ pub(crate) async fn repair(
     let cluster = &*service.cluster;
     cluster.consensus.read_barrier().await?;
     let mut options = request.options.take().unwrap_or_default();
+    request.keep.append(&mut options.keep);
+    request.ask_again.append(&mut options.ask_again);
     let steps: Vec<String> = given(&options.step).map(str::to_owned).into_iter().chain(request.steps.clone()).collect();
     options.step = steps.first().cloned().unwrap_or_default();
     check(cluster, &request, &options).map_err(RequestError::invalid)?;
@@ -177,21 +179,33 @@ pub(super) fn check_targets(
     }))
 }
 
-/// The command of a resume that has `keep` or `ask_again`.
+/// The command of a resume that has `keep`, `ask_again` or `confirm`.
 pub(crate) fn resume(cluster: &ClusterService, request: v1::AppControlRequest) -> Result<AppCommand, RequestError> {
     let is_resume = matches!(request.action(), v1::AppAction::Resume | v1::AppAction::ResumeRepair);
-    let v1::AppControlRequest { id, undone, keep: kept, ask_again: asked_again, rollback, accept_changes, .. } =
-        request;
+    let v1::AppControlRequest {
+        id,
+        undone,
+        keep: kept,
+        ask_again: asked_again,
+        confirm: mut confirmed,
+        rollback,
+        accept_changes,
+        ..
+    } = request;
     let problem = if !is_resume || rollback || accept_changes {
-        "`keep` and `ask_again` apply only to `resume`, without `accept_changes` or `rollback`".to_owned()
+        "`keep`, `ask_again` and `confirm` apply only to `resume`, without `accept_changes` or `rollback`".to_owned()
     } else if !cluster.replica.state().level().has(Feature::GuardedRepairs) {
         let level = Feature::GuardedRepairs.since();
         format!("a resume with `keep` or `ask_again` needs feature level {level}\nhint: repeat the repair with them")
-    } else if kept.iter().chain(&asked_again).map(|it| it.len() + 1).sum::<usize>() > SUPPLIED_BYTES {
+    } else if kept.iter().chain(&asked_again).chain(&confirmed).map(|it| it.len() + 1).sum::<usize>() > SUPPLIED_BYTES {
         format!("the names exceed {} KiB", SUPPLIED_BYTES >> 10)
     } else {
         let choices = Choices { kept, asked_again };
-        return Ok(AppCommand::ResumeRepair(Box::new(ResumeRepair { id: SessionId(id), undone, choices })));
+        // Below that level, every resume confirms all effects.
+        if !cluster.replica.state().level().has(Feature::ExplicitChoices) {
+            confirmed.clear();
+        }
+        return Ok(AppCommand::ResumeRepair(Box::new(ResumeRepair { id: SessionId(id), undone, choices, confirmed })));
     };
     Err(RequestError::invalid(problem))
 }

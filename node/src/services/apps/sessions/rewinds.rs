@@ -12,10 +12,12 @@ use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::forks::Fork;
 use rekindle_statemachine::apps::limits::{PREVIEW_BYTES, SAVED_BYTES, SUPPLIED_BYTES};
 use rekindle_statemachine::apps::provenance::{
-    Ancestor, ORIGINAL_LABEL, PARENT_LABEL, Provenance, RESTORED_LABEL, SCHEDULE_LABEL, Starter,
+    Ancestor, ORIGINAL_LABEL, PARENT_LABEL, PAUSED_BY_RESTORE_LABEL, Provenance, RESTORED_LABEL, SCHEDULE_LABEL,
+    Starter,
 };
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::rollback::Rollback;
+use rekindle_statemachine::apps::rollback::ledger::Choices;
 use rekindle_statemachine::apps::rollback::rewind::{RepairOptions, Rewind, RewindOptions, RewindRequest, Target};
 use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::apps::session::AppSession;
@@ -102,7 +104,7 @@ pub(super) async fn go_back(
     let upgrade = network.filter(|_| session.revision != revision || is_outdated()).map(|network| (revision, network));
     let (role, upgrades) = (target.as_ref().map_or("", |it| saved.network.role_name(it.role)), upgrade.is_some());
     let mut reply = repair_versions::reply(cluster, &session, (revision, &*spec), (role, upgrades));
-    let rewind = Rewind { number: 1, target, is_fork: false, upgrade, options };
+    let mut rewind = Rewind { number: 1, target, is_fork: false, upgrade, options };
     let (is_running, now) = (!rewind.needs_release() && session.host().is_some(), cluster.replica.state().time());
     let mut plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, now))?;
     if let Some(why) = objection.or_else(|| rewind.options.as_ref()?.check_confirmed(&plan, &saved.network).err()) {
@@ -133,6 +135,9 @@ pub(super) async fn go_back(
     }
     let is_repair = rewind.repair().is_some();
     if !request.dry_run {
+        if level.has(Feature::Holds) {
+            rewind.hold_children(&plan);
+        }
         let command = AppCommand::Rewind(Box::new(RewindRequest { id: id.clone(), rewind }));
         service.commit(caller, Some(request::request_id(&request.request_id)?), command).await?;
         let follower = Follower::of(Arc::clone(&service.cluster), caller.clone(), id, session.generation);
@@ -190,13 +195,24 @@ fn options(
     repair: Option<RepairOptions>,
 ) -> Result<Option<Box<RewindOptions>>, RequestError> {
     let (result, confirmed, undone) = (request.result.clone(), request.confirm.clone(), request.undone.clone());
-    let options = RewindOptions { result, confirmed, undone, repair, ..RewindOptions::default() };
-    let is_supported = cluster.replica.state().level().has(Feature::SafeRewinds);
-    let bytes: usize =
-        options.result.iter().chain(&options.confirmed).chain(&options.undone).map(|it| it.len() + 1).sum();
+    let level = cluster.replica.state().level();
+    let choices = Choices { kept: request.keep.clone(), asked_again: request.ask_again.clone() };
+    let (has_choices, is_supported) = (!choices.is_empty(), level.has(Feature::SafeRewinds));
+    let answers = Some(choices).filter(|_| repair.is_none() && level.has(Feature::ExplicitChoices));
+    let options = RewindOptions { result, confirmed, undone, repair, answers, ..RewindOptions::default() };
+    let names = options.confirmed.iter().chain(&options.undone).chain(&request.keep).chain(&request.ask_again);
+    let bytes: usize = options.result.iter().chain(names).map(|it| it.len() + 1).sum();
     let problem = match options.result.as_deref().map(serde_json::from_str::<serde::de::IgnoredAny>) {
         _ if bytes == 0 => return Ok(is_supported.then(|| Box::new(options))),
-        _ if !request.fork_as.is_empty() => "a fork takes no `result`, `confirm` or `undone`".to_owned(),
+        _ if !request.fork_as.is_empty() => {
+            "a fork takes no `result`, `confirm`, `undone`, `keep` or `ask_again`".to_owned()
+        }
+        _ if has_choices && options.answers.is_none() => {
+            format!(
+                "`keep` and `ask_again` need feature level {}: finish the upgrade first",
+                Feature::ExplicitChoices.since()
+            )
+        }
         _ if !is_supported => {
             format!(
                 "`result` and `undone` need feature level {}: finish the upgrade first",
@@ -206,9 +222,6 @@ fn options(
         _ if bytes > SUPPLIED_BYTES => format!("the result and the names exceed {} KiB", SUPPLIED_BYTES >> 10),
         Some(Err(error)) => format!("the result is not JSON: {error}"),
         Some(_) if request.step.is_empty() => "a result needs a step\nhint: name it with `--step`".to_owned(),
-        None if !options.confirmed.is_empty() && options.repair.is_none() => {
-            "`confirm` applies only to a `result`".to_owned()
-        }
         _ => return Ok(Some(Box::new(options))),
     };
     Err(RequestError::invalid(problem))
@@ -302,7 +315,9 @@ async fn fork(
     let mut reply =
         v1::AppRewindReply { plan: Some(convert::fork(&plan, &borrowed, &roles(&saved, &spec))), ..Default::default() };
     if !request.dry_run {
-        labels.retain(|key, _| ![PARENT_LABEL, SCHEDULE_LABEL, RESTORED_LABEL].contains(&key.as_str()));
+        labels.retain(|key, _| {
+            ![PARENT_LABEL, SCHEDULE_LABEL, RESTORED_LABEL, PAUSED_BY_RESTORE_LABEL].contains(&key.as_str())
+        });
         labels.insert(ORIGINAL_LABEL.to_owned(), request.id.clone());
         let source = Ancestor { id: original.id, generation: original.generation };
         let inherited = original.provenance.as_deref();

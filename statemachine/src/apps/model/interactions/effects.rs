@@ -310,7 +310,7 @@ pub enum Fate {
     Reversible,
     /// In a repair, an equal call keeps it, and otherwise the session pauses.
     Irreversible,
-    /// It is a signal or a callback past the line of a repair, and its value counts again.
+    /// It is a signal or a callback past the line of a repair or a rewind, and its value counts again.
     Answered,
     /// Likewise, but the operator has yet to choose between that and asking again.
     Undecided,

@@ -3,6 +3,7 @@
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
+use super::holds::{Hold, HoldCause, Holds};
 use crate::cluster::leases::Host;
 use crate::ids::EntryTime;
 
@@ -22,6 +23,8 @@ pub struct Lifecycle {
     pub(crate) stop: Option<Box<Stop>>,
     /// Set from the request for a pause until the resume.
     pub(crate) pause: Option<Box<Pause>>,
+    /// `None` while it would be empty.
+    pub(crate) holds: Option<Box<Holds>>,
 }
 
 impl Lifecycle {
@@ -29,8 +32,39 @@ impl Lifecycle {
         self.stop.is_some()
     }
 
+    pub(crate) fn holds(&self) -> &[Hold] {
+        self.holds.as_ref().map_or(&[], |holds| &holds.placed)
+    }
+
+    pub(crate) fn repair_hold(&self) -> Option<&Hold> {
+        self.holds().iter().find(|hold| hold.cause == HoldCause::Repair)
+    }
+
+    pub(crate) fn change_holds(&mut self, change: impl FnOnce(&mut Holds)) {
+        change(self.holds.get_or_insert_default());
+        self.holds.take_if(|holds| **holds == Holds::default());
+    }
+
+    /// Whether it has a pause or a hold. Its agent may not have released it yet.
+    pub(crate) fn is_halted(&self) -> bool {
+        self.pause.is_some() || !self.holds().is_empty()
+    }
+
+    /// The reason of its own pause, or else of a hold.
+    pub(crate) fn pause_reason(&self) -> Option<String> {
+        let own = self.pause.as_ref().map(|pause| pause.reason.clone());
+        own.or_else(|| self.repair_hold().or(self.holds().first()).map(Hold::reason))
+    }
+
+    /// Stops its timeout until its resume.
+    pub(crate) fn suspend_timeout(&mut self, now: EntryTime) {
+        if let Some(deadline) = self.deadline.take() {
+            self.change_holds(|holds| holds.timeout_ms = Some(deadline.0.saturating_sub(now.0)));
+        }
+    }
+
     pub(crate) fn resume(&mut self) {
-        if self.phase == Phase::Paused {
+        if self.phase == Phase::Paused && self.holds().is_empty() {
             self.phase = if self.admitted { Phase::Ready } else { Phase::Delayed };
         }
     }

@@ -51,6 +51,7 @@ pub struct Rules {
     pub heartbeats: bool,
     /// An on-demand role may wait for a message after its last one.
     pub idle_receives: bool,
+    pub explicit_choices: bool,
 }
 
 impl Rules {
@@ -86,6 +87,7 @@ impl Rules {
             outgoing_signals: level.has(Feature::OutgoingSignals),
             heartbeats: level.has(Feature::Heartbeats),
             idle_receives: level.has(Feature::SharedProtocols),
+            explicit_choices: level.has(Feature::ExplicitChoices),
         }
     }
 }

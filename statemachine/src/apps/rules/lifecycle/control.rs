@@ -1,14 +1,13 @@
 //! Client operations on a session: cancel, terminate, pause, resume, upgrade and delete.
 
-use super::reshaping;
 use super::scheduling::{cancel, finish, lift_pause};
+use super::{holds, reshaping};
 use crate::apps::model::interactions::ledger::Choices;
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::session::lifecycle::CANCELLED_BY_CLIENT;
-use crate::apps::model::{Action, Pause, Phase, Status, truncated};
+use crate::apps::model::{Action, Pause, Status, truncated};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::flow::remnants;
-use crate::apps::rules::placement::dismiss_survivors;
 use crate::apps::rules::supervision::journals::retract;
 use crate::apps::rules::supervision::late_answers;
 use crate::apps::state::unfinished_in;
@@ -38,24 +37,25 @@ pub(crate) fn control(
             finish(context, generation, Status::Terminated, reason("terminated by a client"), None);
         }
         Action::Cancel => cancel(context, generation, reason(CANCELLED_BY_CLIENT)),
-        Action::Pause => context.change_head(generation, |session, _, effects| {
-            session
-                .lifecycle
-                .pause
-                .get_or_insert(Box::new(Pause { reason: reason("paused by a client"), retry: None }));
-            if session.host().is_none() && !session.placement.has_held_grants() {
-                session.lifecycle.phase = Phase::Paused;
-                dismiss_survivors(session, effects);
-            }
-            session.notify(effects);
-        })?,
+        Action::Pause => {
+            context.change_head(generation, |session, _, effects| {
+                let pause = Pause { reason: reason("paused by a client"), retry: None };
+                session.lifecycle.pause.get_or_insert(Box::new(pause));
+                holds::halt(session, effects);
+            })?;
+            holds::follow_pause(context, generation);
+        }
         Action::Resume | Action::ResumeWithRollback | Action::ResumeWithChanges
             if session.lifecycle.pause.is_none() =>
         {
-            return Err(Refusal::NotPaused(id.clone()));
+            holds::check_released(session)?;
+            if !session.lifecycle.is_halted() {
+                return Err(Refusal::NotPaused(id.clone()));
+            }
+            holds::follow_resume(context, generation);
         }
         Action::Resume | Action::ResumeWithRollback | Action::ResumeWithChanges => {
-            late_answers::decide(context, id, &Choices::default())?;
+            late_answers::decide(context, id, (&Choices::default(), &[]), &[])?;
             context.change(generation, |session, _, effects| {
                 if action == Action::ResumeWithRollback {
                     session.rollbacks_mut().accepts_divergence = true;
@@ -70,6 +70,7 @@ pub(crate) fn control(
                 session.lifecycle.resume();
                 session.notify(effects);
             })?;
+            holds::follow_resume(context, generation);
         }
         Action::Upgrade => return upgrade(context, generation),
     }

@@ -6,6 +6,7 @@
 use crate::apps::model::{PastChange, SessionHead};
 use crate::apps::state::Apps;
 use crate::apps::state::index::AppIndex;
+use crate::cluster::features::{Feature, Level};
 use crate::ids::EntryTime;
 
 pub(crate) fn postpone_all(apps: &mut Apps, index: &mut AppIndex, lag_ms: u64) {
@@ -26,8 +27,14 @@ pub(crate) fn postpone_all(apps: &mut Apps, index: &mut AppIndex, lag_ms: u64) {
     *index = AppIndex::of(apps);
 }
 
-/// Removes the timeouts of all unfinished sessions.
-pub(crate) fn remove_timeouts(apps: &mut Apps, index: &mut AppIndex) {
-    apps.change_all(|session| session.lifecycle.deadline.is_some(), |session| session.lifecycle.deadline = None);
+/// Stops the timeouts of all unfinished sessions until their resumes. A level that cannot store that removes them.
+pub(crate) fn suspend_timeouts(apps: &mut Apps, index: &mut AppIndex, (level, now): (Level, EntryTime)) {
+    let suspend = |session: &mut SessionHead| {
+        if level.has(Feature::Holds) {
+            session.lifecycle.suspend_timeout(now);
+        }
+        session.lifecycle.deadline = None;
+    };
+    apps.change_all(|session| session.lifecycle.deadline.is_some(), suspend);
     *index = AppIndex::of(apps);
 }

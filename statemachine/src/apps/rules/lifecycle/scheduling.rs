@@ -76,7 +76,7 @@ fn advance(
             }
             session.placement.epoch_after_loss.0 = session.placement.epoch.0 + 1;
             // The next agent records the running attempts before the pause takes effect.
-            let pauses = session.lifecycle.pause.is_some() && !session.placement.has_held_grants();
+            let pauses = session.lifecycle.is_halted() && !session.placement.has_held_grants();
             session.lifecycle.phase = if pauses { Phase::Paused } else { Phase::Ready };
         }
         follow_leases(session, spec, leases, effects);

@@ -8,12 +8,12 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 
 use super::scheduling::wake;
-use super::{moves, validation};
+use super::{holds, moves, validation};
 use crate::apps::history::{Kind, app_hash};
 use crate::apps::model::provenance::{CLUSTER_LABELS, Provenance, Starter};
 use crate::apps::model::{
-    AppSession, Journal, Lifecycle, Outputs, Past, Pin, Question, Restore, RevisionId, RevisionSpec, RoleState, Saved,
-    Start, effect, limits,
+    AppSession, Journal, Lifecycle, Outputs, Past, Pause, Pin, Question, Restore, RevisionId, RevisionSpec, RoleState,
+    Saved, Start, effect, limits,
 };
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::supervision::revocations;
@@ -25,6 +25,9 @@ use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 use crate::printable::excerpt;
 use crate::reply::{AppReply, Refusal};
 use crate::shared::Shared;
+
+const SNAPSHOT_PAUSE: &str =
+    "started from a snapshot: the original may have got further since, and resuming repeats that work";
 
 impl Saved {
     fn is_consistent(&self) -> bool {
@@ -317,6 +320,17 @@ pub(crate) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
     let reply = start_from(context, &start, (Some(saved), saved.provenance.clone()), None)?;
     if saved.starts_fork {
         revocations::register(context, Generation(context.entry));
+    } else if reply == (AppReply::Started { created: true }) && context.level.has(Feature::Holds) {
+        let now = context.now;
+        context.change(Generation(context.entry), |session, _, effects| {
+            session.lifecycle.pause = Some(Box::new(Pause { reason: SNAPSHOT_PAUSE.to_owned(), retry: None }));
+            session.lifecycle.suspend_timeout(now);
+            // This pause has not asked what the original's may have.
+            if let Some(rollbacks) = &mut session.past.rollbacks {
+                rollbacks.withdraw_questions();
+            }
+            holds::halt(session, effects);
+        })?;
     }
     Ok(reply)
 }

@@ -1,4 +1,4 @@
-//! Resumes a session whose operator has undone some of its leftovers, or has decided about the answers of a repair.
+//! Resumes a session whose operator has undone some of its leftovers, or has decided about the effects and answers of a repair.
 
 use rekindle_protocol::network::Network;
 
@@ -17,7 +17,7 @@ pub(crate) fn resume(
     context: &mut ApplyContext<'_>,
     id: &SessionId,
     undone: &[String],
-    choices: &Choices,
+    (choices, confirmed): (&Choices, &[String]),
 ) -> Result<AppReply, Refusal> {
     let session = unfinished(context, id)?;
     // An agent that still has the session could let a request claim them.
@@ -28,7 +28,7 @@ pub(crate) fn resume(
     let network = session.network(context.state.spec_of(session));
     let leftovers = undone.iter().map(|name| find(session, network, name)).collect::<Result<Vec<_>, _>>()?;
     let (generation, now) = (session.generation, context.now);
-    late_answers::decide(context, id, choices)?;
+    late_answers::decide(context, id, (choices, confirmed), &leftovers)?;
     context.change(generation, |session, _, _| {
         for id in &leftovers {
             let Some(call) = session.rollbacks_mut().leftover(id).map(|it| it.call.describe()) else { continue };

@@ -1,10 +1,11 @@
-//! Finds the answers past the line of a repair: signals, the messages of external roles, and callbacks. Their senders may have relied on
+//! Finds the answers past the line of a repair or a rewind: signals, the messages of external roles, and callbacks. Their senders may have relied on
 //! the wrong result, so an operator decides whether each still counts.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 
-use super::cuts::repeat_signals;
+use super::cuts::{repeat_signals, withdraw_answers};
+use super::late_answers::url_entry;
 use super::preview::Preview;
 use crate::apps::model::interactions::ledger::{Answers, Choice, Choices, Kind, OpenUrls, Terms, Url, UrlState};
 use crate::apps::model::session::timeline::preview;
@@ -14,6 +15,11 @@ use crate::apps::model::{
 
 /// How much of an answer's payload a plan shows.
 const SHOWN_BYTES: usize = 80;
+
+const EARLIER_CALLBACK: &str = "a callback from before the step has been delivered, and cannot get a new URL\n\
+                                hint: use `--keep callback`, or name a step before the callback";
+const RENEWED_CALLBACK: &str = "a rewind gives the callback a new URL, so its value cannot be kept\n\
+                                hint: use `--ask-again callback`, or `session repair` with `--keep callback`";
 
 /// A callback or a link of the session.
 struct Callback<'a> {
@@ -72,9 +78,7 @@ impl Preview<'_> {
             } else if !signal.label.starts_with(CALLBACK_PREFIX) || terms.renewed.contains(&signal.label) {
                 terms.dropped.push(signal.number);
             } else {
-                return Err("a callback from before the step has been delivered, and cannot get a new URL\n\
-                            hint: use `--keep callback`, or repair a step before the callback"
-                    .to_owned());
+                return Err(EARLIER_CALLBACK.to_owned());
             }
             in_advance.remove(role, signal.name());
             in_advance.remove(role, &signal.number.to_string());
@@ -88,7 +92,52 @@ impl Preview<'_> {
             let decided = signals.iter().map(|it| it.number).fold(open.signals, u64::max);
             let mut answers = Answers { decided, in_advance, ..Answers::default() };
             self.add_urls(&mut answers, (&callbacks, &signals), open, terms)?;
+            entries.extend(self.urls_of_supplied(&answers, terms));
             terms.answers = Some(Box::new(answers));
+        }
+        Ok(entries)
+    }
+
+    /// The open URLs without a choice that a step has handed out which now gets another result. Their holders may have seen the old one.
+    fn urls_of_supplied(&self, answers: &Answers, terms: &Terms) -> Vec<AffectedStep> {
+        let call = terms.supply.as_ref().and_then(|it| self.ledger.effects_of(it.role)?.call(&it.key));
+        let open = answers.urls.iter().filter(|(_, url)| url.is_open && url.state == UrlState::Unchanged);
+        open.filter(|(name, _)| call.is_some_and(|it| it.hands_out(name))).map(|(_, url)| url_entry(url)).collect()
+    }
+
+    /// Like [`Self::decide_answers`], for the answers that a rewind would use again or lose. It repeats the questions of external roles.
+    pub(super) fn decide_rewound_answers(
+        &self,
+        choices: &Choices,
+        cuts: &[Cut],
+        terms: &mut Terms,
+    ) -> Result<Vec<AffectedStep>, String> {
+        let (mut signals, callbacks, mut entries) = (self.signals.to_vec(), self.callbacks(cuts), Vec::new());
+        for cut in cuts {
+            withdraw_answers(&mut signals, cut);
+            repeat_signals(&mut signals, cut, self.past(cut), Origin::Rewind);
+        }
+        let is_cut = |role: RoleId| cuts.iter().any(|cut| cut.role == role);
+        for signal in signals.iter().filter(|it| is_cut(it.role) && needs_decision(it, &callbacks)) {
+            let is_renewed = callbacks.iter().any(|it| it.is_past && it.call.name == signal.label);
+            let fate = match choices.of_signal(self.trace.network.role_name(signal.role), signal, &signals)? {
+                None => Fate::Undecided,
+                Some(Choice::Keep) if is_renewed => return Err(RENEWED_CALLBACK.to_owned()),
+                // The cut withdraws the callback with its delivery, and the plan lists that.
+                Some(Choice::AskAgain) if is_renewed => continue,
+                Some(Choice::AskAgain) if signal.label.starts_with(CALLBACK_PREFIX) => {
+                    return Err(EARLIER_CALLBACK.to_owned());
+                }
+                Some(Choice::Keep) => {
+                    terms.kept.push(signal.number);
+                    Fate::Answered
+                }
+                Some(Choice::AskAgain) => {
+                    terms.dropped.push(signal.number);
+                    Fate::Withdrawn
+                }
+            };
+            entries.push(signal.as_answer(fate));
         }
         Ok(entries)
     }

@@ -1,5 +1,6 @@
-//! Refuses to resume a session that `session repair` has paused until the operator has decided whether two things still count: approvals
-//! and other signals that arrived during the pause, and approval URLs that were sent out with a value which the repair has changed.
+//! Refuses to resume a session that `session repair` has paused until the operator has decided about three things: the effects that may
+//! happen twice, the approvals and other signals that arrived during the pause, and the approval URLs that were sent out with a value which
+//! the repair has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,17 +8,19 @@ use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::Network;
 
-use super::preview::{OUTPUT, describe_undecided};
+use super::confirmations::describe_repeats;
+use super::preview::{OUTPUT, describe_undecided, is_named};
 use crate::apps::model::interactions::inbox::CALLBACK_LABEL;
-use crate::apps::model::interactions::ledger::{Answers, Choice, Choices, OpenUrls, Terms, Url, UrlState};
+use crate::apps::model::interactions::ledger::{Answers, Choice, Choices, LeftoverId, OpenUrls, Terms, Url, UrlState};
 use crate::apps::model::interactions::links::AnswerLink;
 use crate::apps::model::session::timeline::Kind;
 use crate::apps::model::{
-    AffectedStep, AppSession, CALLBACK_PREFIX, Cut, Event, Fate, RepairOptions, RevisionSpec, Rewind, RewindOptions,
-    Signal, limits, truncated,
+    AffectedStep, AppSession, CALLBACK_PREFIX, Consent, Cut, Event, Fate, RepairOptions, RevisionSpec, Rewind,
+    RewindOptions, Signal, limits, truncated,
 };
 use crate::apps::rules::context::{ApplyContext, unfinished};
 use crate::apps::rules::signals::waits::{release_reply, withdraw_url};
+use crate::cluster::features::Feature;
 use crate::ids::{EntryTime, SessionId};
 use crate::printable::excerpt;
 use crate::reply::Refusal;
@@ -111,8 +114,13 @@ pub(crate) fn explain_pause(session: &mut AppSession, spec: &RevisionSpec) {
     }
 }
 
-/// Applies the operator's choices to a session that is about to resume. Changes nothing if one is missing.
-pub(crate) fn decide(context: &mut ApplyContext<'_>, id: &SessionId, choices: &Choices) -> Result<(), Refusal> {
+/// Applies the operator's choices and confirmations to a session that is about to resume. Changes nothing if one is missing.
+pub(crate) fn decide(
+    context: &mut ApplyContext<'_>,
+    id: &SessionId,
+    (choices, confirmed): (&Choices, &[String]),
+    undone: &[LeftoverId],
+) -> Result<(), Refusal> {
     let session = unfinished(context, id)?;
     let refuse = |why: String| Refusal::Invalid(truncated(format!("session `{id}` was not resumed: {why}")));
     let Some(ledger) = session.past.rollbacks.as_deref().filter(|it| it.is_repairing()) else { return Ok(()) };
@@ -122,7 +130,12 @@ pub(crate) fn decide(context: &mut ApplyContext<'_>, id: &SessionId, choices: &C
         return if choices.is_empty() { Ok(()) } else { Err(refuse(why.to_owned())) };
     };
     let network = session.network(context.state.spec_of(session));
-    let decisions = Inquiry { session, network, answers, choices, is_asking }.decide().map_err(refuse)?;
+    let mut lasting = if context.level.has(Feature::ExplicitChoices) { ledger.lasting_effects() } else { Vec::new() };
+    lasting.retain(|(id, _)| !undone.contains(id));
+    let is_confirmed = |step: &AffectedStep| confirmed.iter().any(|name| is_named(name, step, network));
+    let unconfirmed: Vec<&AffectedStep> = lasting.iter().map(|(_, step)| step).filter(|it| !is_confirmed(it)).collect();
+    let inquiry = Inquiry { session, network, answers, choices, is_asking };
+    let decisions = inquiry.decide(describe_repeats(&unconfirmed, network)).map_err(refuse)?;
     // An agent that still has the session has its own copy of the signals.
     if session.host().is_some() {
         return Err(Refusal::NotPaused(id.clone()));
@@ -131,7 +144,18 @@ pub(crate) fn decide(context: &mut ApplyContext<'_>, id: &SessionId, choices: &C
         return Err(Refusal::QueueFull(format!("session `{id}` has a rewind pending")));
     }
     let (number, now) = (context.entry, context.now);
-    context.change(session.generation, |session, _, _| decisions.apply(session, is_asking, (number, now)))
+    context.change(session.generation, |session, _, _| {
+        for ((role, id), _) in &lasting {
+            session
+                .rollbacks_mut()
+                .of(*role)
+                .displaced
+                .get_mut(id)
+                .into_iter()
+                .for_each(|it| it.consent = Consent::Given);
+        }
+        decisions.apply(session, is_asking, (number, now));
+    })
 }
 
 /// A paused repair, and what the operator has said.
@@ -151,7 +175,8 @@ struct Decisions {
 }
 
 impl Inquiry<'_> {
-    fn decide(&self) -> Result<Decisions, String> {
+    /// `repeats` describes the unconfirmed effects and their flags, so that one refusal names all that is missing.
+    fn decide(&self, repeats: Option<(String, String)>) -> Result<Decisions, String> {
         let is_new = |it: &&Signal| self.answers.is_new(it) && !it.has_subject();
         let signals: Vec<&Signal> = self.session.signals.buffered.iter().filter(is_new).collect();
         let (mut decisions, mut undecided) = (Decisions::default(), Vec::new());
@@ -189,15 +214,16 @@ impl Inquiry<'_> {
             }
         }
         undecided.retain(|it| it.key.is_empty() || !Mutant::ResumeKeepsAnswers.is_injected());
-        if undecided.is_empty() || !self.is_asking {
+        if (undecided.is_empty() && repeats.is_none()) || !self.is_asking {
             return Ok(decisions);
         }
-        let (items, flags) = describe_undecided(undecided.iter(), self.network);
-        Err(format!(
-            "the repair may have changed the question behind {}\nhint: add {}",
-            items.join(" and "),
-            flags.join(", and ")
-        ))
+        let (items, answer_flags) = describe_undecided(undecided.iter(), self.network);
+        let (mut risks, mut flags): (Vec<_>, Vec<_>) = repeats.into_iter().unzip();
+        if !items.is_empty() {
+            risks.push(format!("the repair may have changed the question behind {}", items.join(" and ")));
+        }
+        flags.extend(answer_flags);
+        Err(format!("{}\nhint: add {}", risks.join("; "), flags.join(", and ")))
     }
 
     /// The choices of the resume take precedence over those that the repair had.
@@ -257,7 +283,7 @@ impl Inquiry<'_> {
     }
 }
 
-fn url_entry(url: &Url) -> AffectedStep {
+pub(super) fn url_entry(url: &Url) -> AffectedStep {
     let (name, fate) = (CALLBACK_LABEL.to_owned(), Fate::Undecided);
     AffectedStep { role: url.role, key: String::new(), name, fate, arguments: String::new() }
 }

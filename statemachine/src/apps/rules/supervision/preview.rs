@@ -8,10 +8,10 @@ use rekindle_protocol::network::Network;
 
 use super::cuts::repeat_signals;
 use super::trace::Trace;
-use crate::apps::model::interactions::ledger::{Kind, Supply, Terms};
+use crate::apps::model::interactions::ledger::{Choices, Kind, Supply, Terms};
 use crate::apps::model::{
-    AffectedStep, Attempt, Cut, Event, Fate, Origin, RepairOptions, Rewind, RewindOptions, Rollback, Rollbacks, Signal,
-    Target, Verdict, limits, truncated,
+    AffectedStep, Attempt, Cut, Event, Fate, Origin, RepairOptions, Rewind, Rollback, Rollbacks, Signal, Target,
+    Verdict, limits, truncated,
 };
 use crate::printable::excerpt;
 
@@ -83,13 +83,24 @@ impl Preview<'_> {
         }
         rollback.terms = Some(terms);
         match (&options.repair, &rewind.target) {
-            (None, _) => Ok(self.complete(rollback)),
+            (None, _) => self.plan_rewind(rollback, options.answers.as_ref()),
             (Some(repair), Some(Target { role, step: Some(key) })) => {
                 self.plan_repair(rollback, Some((*role, key)), repair, &options.confirmed)
             }
             (Some(repair), None) => self.plan_repair(rollback, None, repair, &options.confirmed),
             (Some(_), _) => Err("a repair needs a step\nhint: name it with `--step`".to_owned()),
         }
+    }
+
+    /// Completes the rollback of `session rewind`. It has no `choices` below feature level 12.
+    fn plan_rewind(&self, mut rollback: Rollback, choices: Option<&Choices>) -> Result<Rollback, String> {
+        let Some(choices) = choices else { return Ok(self.complete(rollback)) };
+        let answers = self.decide_rewound_answers(choices, &rollback.cuts, rollback.terms.get_or_insert_default())?;
+        let mut plan = self.complete(rollback);
+        plan.steps.retain(|step| step.fate != Fate::Emitted);
+        plan.steps.extend(self.outputs(&plan.cuts));
+        plan.steps.extend(answers);
+        Ok(plan)
     }
 
     /// Completes the rollback of `session repair`. It has no target if it only returns to earlier checkpoints.
@@ -146,48 +157,6 @@ impl Preview<'_> {
     }
 }
 
-impl RewindOptions {
-    /// Refuses a result while the plan has an effect that stays or an output, and the operator has not confirmed it.
-    pub fn check_confirmed(&self, plan: &Rollback, network: &Network) -> Result<(), String> {
-        if self.repair.is_some() {
-            return self.check_decided(plan, network);
-        }
-        let is_unconfirmed = |step: &&AffectedStep| {
-            matches!(step.fate, Fate::Uncompensated | Fate::Retried | Fate::Kept | Fate::Emitted)
-                && self.result.is_some()
-                && !self.confirmed.iter().any(|name| is_named(name, step, network))
-        };
-        let unconfirmed: Vec<&AffectedStep> = plan.steps.iter().filter(is_unconfirmed).collect();
-        if unconfirmed.is_empty() {
-            return Ok(());
-        }
-        let calls: BTreeSet<String> = unconfirmed.iter().map(|step| step.describe(network)).collect();
-        let flags: BTreeSet<String> = unconfirmed.iter().map(|step| format!("--confirm {}", step.name)).collect();
-        Err(truncated(format!(
-            "with another result, the session may repeat or contradict what it cannot undo: {}\n\
-             hint: check each, and accept that with `{}`; name a step that you have undone in `--undone` instead",
-            Vec::from_iter(calls).join(", "),
-            Vec::from_iter(flags).join(" ")
-        )))
-    }
-
-    /// Refuses a repair that passes an output or an answer, unless the operator has decided about it.
-    fn check_decided(&self, plan: &Rollback, network: &Network) -> Result<(), String> {
-        let undecided = plan.steps.iter().filter(|it| it.fate == Fate::Undecided);
-        let (mut items, mut flags) = describe_undecided(undecided, network);
-        let is_unconfirmed = |step: &&AffectedStep| {
-            step.fate == Fate::Emitted && !self.confirmed.iter().any(|it| is_named(it, step, network))
-        };
-        let outputs: Vec<&AffectedStep> = plan.steps.iter().filter(is_unconfirmed).collect();
-        items.extend(outputs.iter().map(|it| format!("an output of `{}`", network.role_name(it.role))));
-        flags.extend(outputs.first().map(|_| format!("`--confirm {OUTPUT}` if clients may keep what they have read")));
-        if items.is_empty() {
-            return Ok(());
-        }
-        Err(truncated(format!("the step is followed by {}\nhint: add {}", items.join(" and "), flags.join(", and "))))
-    }
-}
-
 impl AffectedStep {
     /// Its name and its role, for a message.
     pub fn describe(&self, network: &Network) -> String {
@@ -235,7 +204,7 @@ pub(super) fn describe_undecided<'a>(
     (items, flags.into_iter().collect())
 }
 
-fn is_named(name: &str, step: &AffectedStep, network: &Network) -> bool {
+pub(super) fn is_named(name: &str, step: &AffectedStep, network: &Network) -> bool {
     let own = name.strip_prefix(network.role_name(step.role)).and_then(|rest| rest.strip_prefix(':'));
     own.into_iter().chain([name]).any(|name| !name.is_empty() && (name == step.name || name == step.key))
 }

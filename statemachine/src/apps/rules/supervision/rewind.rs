@@ -13,8 +13,8 @@ use crate::apps::model::{
 };
 use crate::apps::rules::context::{ApplyContext, unfinished};
 use crate::apps::rules::flow::remnants;
-use crate::apps::rules::lifecycle::reshaping;
 use crate::apps::rules::lifecycle::scheduling::lift_pause;
+use crate::apps::rules::lifecycle::{holds, reshaping};
 use crate::apps::rules::placement::bindings;
 use crate::apps::rules::timeline::{note_refusal, note_rollback};
 use crate::ids::Generation;
@@ -139,12 +139,17 @@ pub(crate) fn request(context: &mut ApplyContext<'_>, request: &RewindRequest) -
     // The agent of an older assignment may not know these options, and would run the step.
     let has_options = request.rewind.options.as_ref().is_some_and(|it| it.result.is_some() || !it.undone.is_empty());
     let (rules, is_repair) = (session.placement.rules(), request.rewind.repair().is_some());
-    if session.host().is_some() && ((has_options && !rules.safe_rewinds) || (is_repair && !rules.repairs)) {
+    let has_choices = request.rewind.answers().is_some_and(|it| !it.is_empty());
+    let is_unknown = (has_options && !rules.safe_rewinds)
+        || (is_repair && !rules.repairs)
+        || (has_choices && !rules.explicit_choices);
+    if session.host().is_some() && is_unknown {
         return Err(Refusal::Invalid(format!(
             "session `{id}` has been running since before the cluster's upgrade\nhint: pause it, and repeat the command"
         )));
     }
     remnants::check_vacated(context, session)?;
+    holds::check_released(session)?;
     let (generation, number) = (session.generation, context.entry);
     context.change(generation, |session, _, effects| {
         session.rollbacks_mut().request = Some(Rewind { number, is_fork: false, ..request.rewind.clone() });
@@ -155,7 +160,9 @@ pub(crate) fn request(context: &mut ApplyContext<'_>, request: &RewindRequest) -
         session.lifecycle.resume();
         session.notify(effects);
     })?;
+    holds::follow_resume(context, generation);
     prepare(context, generation);
+    holds::follow_repair(context, generation);
     Ok(AppReply::Done)
 }
 

@@ -162,7 +162,6 @@ fn a_restored_session_keeps_its_key_and_waits_for_it_even_to_be_cancelled() {
     let (id, revision) = (SessionId("copy".to_owned()), session.revision);
     let restore = Restore { id, revision, timeout_ms: None, labels: BTreeMap::new(), saved };
     cluster.apply(AppCommand::Restore(Box::new(restore))).expect("restored");
-    cluster.control("copy", Action::Pause);
     cluster.control("copy", Action::Cancel);
     cluster.schedule();
     assert_eq!(cluster.running(), ["first"]);

@@ -6,7 +6,7 @@ use rekindle_protocol::fit::fit;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::command::{
-    Action, Adoption, AppCommand, Move, SignalRequest, Start, StartChild, Tick,
+    Action, Adoption, AppCommand, Move, ResumeRepair, SignalRequest, Start, StartChild, Tick,
 };
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::inbox::{Delivery, callback_name};
@@ -16,7 +16,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::relocation::RelocationRequest;
 use rekindle_statemachine::apps::revision::{Policy, RevisionId, RevisionSpec, Schedule};
 use rekindle_statemachine::apps::roles::{Hosting, ProtocolSource, RoleSettings};
-use rekindle_statemachine::apps::rollback::rewind::{Rewind, RewindRequest, Target};
+use rekindle_statemachine::apps::rollback::rewind::{RepairOptions, Rewind, RewindOptions, RewindRequest, Target};
 use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::apps::schedules::{ScheduleAction, ScheduleControl};
 use rekindle_statemachine::apps::session::AppSession;
@@ -139,7 +139,13 @@ impl Script {
             "cancel" => control(Action::Cancel),
             "terminate" => control(Action::Terminate),
             "pause" => control(Action::Pause),
-            "resume" => control(Action::Resume),
+            "resume" => match arguments.word("confirm") {
+                Some(name) => {
+                    let (undone, choices, confirmed) = (Vec::new(), <_>::default(), vec![name]);
+                    AppCommand::ResumeRepair(Box::new(ResumeRepair { id, undone, choices, confirmed }))
+                }
+                None => control(Action::Resume),
+            },
             "upgrade" => control(Action::Upgrade),
             "delete" => control(Action::Delete),
             "expire" => AppCommand::Expire,
@@ -245,6 +251,15 @@ impl Script {
                 let target = Target { role: self.role(id, &required(arguments, "role")), step: arguments.word("step") };
                 let rewind = Rewind { target: Some(target), ..Rewind::default() };
                 AppCommand::Rewind(Box::new(RewindRequest { id: id.clone(), rewind }))
+            }
+            "repair" => {
+                let line = vec![(self.role(id, &required(arguments, "role")), arguments.number("to").expect("to="))];
+                let repair = Some(RepairOptions { line, ..<_>::default() });
+                let options = Some(Box::new(RewindOptions { repair, ..<_>::default() }));
+                AppCommand::Rewind(Box::new(RewindRequest {
+                    id: id.clone(),
+                    rewind: Rewind { options, ..<_>::default() },
+                }))
             }
             other => panic!("unknown directive `{other}`"),
         }

@@ -9,6 +9,7 @@ use rekindle_statemachine::apps::journal::{
     Attempt, Checkpoint, ChildRequest, Event, Progress, Question, Record, Release, StepOutcome, StopNote, Verdict,
 };
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::effects::{Call, Detail};
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Memo, ReplayNote, Supply, Terms};
 use rekindle_statemachine::apps::rollback::{Change, Cut, Origin, Reason, Rollback};
 use rekindle_statemachine::ids::{EntryTime, SessionId};
@@ -21,6 +22,15 @@ fn number(word: &str) -> u64 {
 
 fn attempt(name: &str) -> Attempt {
     Attempt { key: format!("{name}/1"), name: name.to_owned(), number: 1 }
+}
+
+fn change(change: Change) -> Record {
+    Record::Rollback(Box::new(change))
+}
+
+/// The ledger's record of a child that was requested at this position.
+fn child_call(child: &str, position: u64) -> Call {
+    Call { name: child.to_owned(), position, ..Call::new(Detail::Child { started_as: None }) }
 }
 
 impl Script {
@@ -43,6 +53,9 @@ impl Script {
             ["failure", "of", role, "cuts", ref cuts @ ..] => self.cut(id, Some(role), cuts),
             ["divergence", "cuts", ref cuts @ ..] => self.cut(id, None, cuts),
             ["rewind", "cuts", cut, ref terms @ ..] => self.rewind(id, cut, terms),
+            ["repair", "cuts", cut] => self.repair(id, cut),
+            ["repair", "is", "dropped"] => change(Change::Refused),
+            ["repair", "concludes"] => change(Change::Ledger(Decision::Conclude)),
             [role, "runs", "in", version] => Record::Version { role: self.role(id, role), version: version.to_owned() },
             [role, "sends", "to", peer] => Record::Event {
                 role: self.role(id, role),
@@ -106,6 +119,17 @@ impl Script {
         record
     }
 
+    fn repair(&self, id: &SessionId, cut: &str) -> Record {
+        let mut record = self.cut(id, None, &[cut]);
+        if let Record::Rollback(change) = &mut record
+            && let Change::Cut { rollback, .. } = &mut **change
+        {
+            let terms = Terms { answers: Some(Box::default()), ..Terms::default() };
+            (rollback.origin, rollback.terms) = (Origin::Repair, Some(Box::new(terms)));
+        }
+        record
+    }
+
     fn record_of_role(&self, role: RoleId, words: &[&str], notices: Notices) -> Record {
         let note = |note| Record::Note { role, note: Box::new(note) };
         let stopping = |note| Record::Stop { role, note: Box::new(note) };
@@ -159,6 +183,25 @@ impl Script {
                 let memo = Memo { value: "0".to_owned(), position: None };
                 let note = ReplayNote::Memo { key: "edition/3".to_owned(), memo };
                 Record::Rollback(Box::new(Change::Ledger(Decision::Replay { role, note })))
+            }
+            ["records", child, "at", position] => {
+                let (key, call) = (format!("call/{child}"), child_call(child, number(position)));
+                change(Change::Call { role, key, attempt: String::new(), call })
+            }
+            ["claims", child] => {
+                let (key, call) = (format!("call/{child}"), Box::new(child_call(child, 0)));
+                change(Change::Ledger(Decision::Claim {
+                    role,
+                    leftover: (role, key.clone()),
+                    key,
+                    call,
+                    is_unverified: false,
+                }))
+            }
+            ["asks", "about", child] => change(Change::Blocked { role, key: format!("call/{child}") }),
+            ["cancels", child] => {
+                let (leftover, child) = ((role, format!("call/{child}")), SessionId(child.to_owned()));
+                change(Change::Ledger(Decision::Cancel { leftover, child }))
             }
             ["abandons", child] => stopping(StopNote::CancelChild(SessionId(child.to_owned()))),
             ["is", "stopped", "before", step] => stopping(StopNote::Preempted(step.to_owned())),

@@ -27,10 +27,10 @@ pub struct Terms {
     /// In a repair, the names of the callbacks that get new URLs.
     #[serde(skip_serializing_if = "is_default")]
     pub renewed: Vec<String>,
-    /// In a repair, the numbers of the signals that no longer count.
+    /// The numbers of the signals that no longer count.
     #[serde(skip_serializing_if = "is_default")]
     pub dropped: Vec<u64>,
-    /// In a repair, the numbers of the signals that count again, whichever question they have answered.
+    /// The numbers of the signals that count again, whichever question they have answered.
     #[serde(skip_serializing_if = "is_default")]
     pub kept: Vec<u64>,
     /// What a repair has to watch from its cut on. This and the following fields are from feature level 11 on.

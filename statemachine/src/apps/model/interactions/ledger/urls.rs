@@ -4,13 +4,12 @@
 use rekindle_protocol::image::RoleId;
 
 use super::{Class, Kind, Url, UrlState};
-use crate::apps::model::interactions::effects::Displaced;
 use crate::apps::model::interactions::inbox::callback_names_in;
 use crate::apps::model::{Call, Consent, Rollbacks};
 
 impl Call {
     /// Whether its worker has found the token of this callback in the request, or its displayed arguments have it.
-    pub(super) fn hands_out(&self, name: &str) -> bool {
+    pub(crate) fn hands_out(&self, name: &str) -> bool {
         self.callbacks.iter().any(|it| it == name) || callback_names_in(self.shown.as_bytes()).any(|it| it == name)
     }
 
@@ -40,14 +39,12 @@ impl Rollbacks {
         })
     }
 
-    /// The URLs that the roles use again, and that need a decision if the unclaimed effects are given up now. An effect for which
-    /// `is_resent` holds runs again as it was, so its question is unchanged.
-    pub fn changed_urls(&self, is_resent: &impl Fn(RoleId, &Displaced) -> bool) -> Vec<String> {
+    /// The URLs that the roles use again, and that need a decision if the unclaimed effects are given up now. A step that runs
+    /// again with equal arguments counts too, because it may read what it asks.
+    pub fn changed_urls(&self) -> Vec<String> {
         let is_changed = |(name, url): &(&String, &Url)| match url.state {
             UrlState::Changed | UrlState::Withdrawn => true,
-            UrlState::Unchanged => {
-                !self.has_callback_leftover(name) && self.is_in_unclaimed_effect(name, url, is_resent)
-            }
+            UrlState::Unchanged => !self.has_callback_leftover(name) && self.is_in_unclaimed_effect(name, url),
             UrlState::Kept => false,
         };
         self.answers.iter().flat_map(|it| &it.urls).filter(is_changed).map(|(name, _)| name.clone()).collect()
@@ -55,7 +52,7 @@ impl Rollbacks {
 
     /// A worker reports only the tokens that it knows of, which may exclude links and those of other roles. Unless it has reported this
     /// one, or would have, every later effect whose arguments do not rule that out counts as handing it out.
-    fn is_in_unclaimed_effect(&self, name: &str, url: &Url, is_resent: &impl Fn(RoleId, &Displaced) -> bool) -> bool {
+    fn is_in_unclaimed_effect(&self, name: &str, url: &Url) -> bool {
         let all = || self.calls().chain(self.leftovers().map(|(.., it)| &it.call));
         let is_reported = all().any(|call| call.callbacks.iter().any(|it| it == name));
         let is_untraced = url.is_link && url.is_past && !all().any(|call| call.hands_out(name));
@@ -65,7 +62,7 @@ impl Rollbacks {
             url.is_open && is_later && !is_reported && !is_searched && (is_untraced || !call.shows_all_arguments())
         };
         let mut unclaimed = self.leftovers().filter(|(.., it)| it.open_repair().is_some() && it.class().is_effect());
-        unclaimed.any(|(role, _, it)| (it.call.hands_out(name) || may_hand_out(role, &it.call)) && !is_resent(role, it))
+        unclaimed.any(|(role, _, it)| it.call.hands_out(name) || may_hand_out(role, &it.call))
     }
 
     pub(crate) fn has_callback_leftover(&self, name: &str) -> bool {

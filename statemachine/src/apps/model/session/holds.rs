@@ -1,0 +1,46 @@
+//! Pauses that a session has because of an ancestor, and what its own pause or repair has suspended.
+//!
+//! It applies from feature level 12 on.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{Generation, SessionId};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Holds {
+    /// The session does not run while it has one. Its attached descendants have the same.
+    pub(crate) placed: Vec<Hold>,
+    /// The children that its repair holds.
+    pub(crate) children: BTreeSet<Generation>,
+    /// What remained of its timeout when it was restored. That time starts with its resume.
+    pub(crate) timeout_ms: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Hold {
+    pub(crate) cause: HoldCause,
+    /// The session that is paused or repaired. A paused session has its own hold too, so that new children inherit it.
+    pub(crate) by: Generation,
+    pub(crate) id: SessionId,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum HoldCause {
+    Pause,
+    Repair,
+}
+
+impl Hold {
+    pub(crate) fn reason(&self) -> String {
+        let id = &self.id;
+        match self.cause {
+            HoldCause::Pause => format!("paused with its ancestor `{id}`"),
+            HoldCause::Repair => format!(
+                "held by the repair of session `{id}`, which continues it if it makes the same call again, and otherwise cancels it"
+            ),
+        }
+    }
+}
