@@ -56,6 +56,15 @@ async def errand(ctx: Context, job: Json) -> int:
     return await _step(ctx, job["origin"], job["request"])
 
 
+@app.workflow
+async def signoff(ctx: Context, job: Json) -> int:
+    """The child session with a link."""
+    link = ctx.callback(int)
+    origin, request = job["origin"], job["request"] | {"url": link.url}
+    await _step(ctx, origin, request | {"kind": "offer", "name": "offer"})
+    return await _step(ctx, origin, request | {"kind": "payment", "name": "payment", "answer": await link})
+
+
 async def _make(ctx: Context, origin: Json, request: Json) -> int:
     match request["kind"]:
         case "ask":
@@ -64,6 +73,8 @@ async def _make(ctx: Context, origin: Json, request: Json) -> int:
             return int(await ctx.signal(request["name"]))
         case "child":
             return await ctx.call(errand, {"origin": origin, "request": request})
+        case "signoff":
+            return await ctx.call(signoff, {"origin": origin, "request": request})
         case "label":
             ctx.label(f"account-{request['account']}", str(request["argument"]))
         case "sleep":

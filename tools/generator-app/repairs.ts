@@ -46,6 +46,8 @@ interface Request {
   account: number;
   argument: number;
   key: string;
+  url?: string;
+  answer?: number;
 }
 
 interface Reply {
@@ -79,6 +81,12 @@ async function step(ctx: Context, origin: Origin, request: Request): Promise<num
 
 const errand = app.workflow("errand", (ctx, job: { origin: Origin; request: Request }) => step(ctx, job.origin, job.request));
 
+const signoff = app.workflow("signoff", async (ctx, { origin, request }: { origin: Origin; request: Request }) => {
+  const link = ctx.callback<number>();
+  await step(ctx, origin, { ...request, url: link.url, kind: "offer", name: "offer" });
+  return step(ctx, origin, { ...request, url: link.url, kind: "payment", name: "payment", answer: await link.wait() });
+});
+
 async function make(ctx: Context, origin: Origin, request: Request): Promise<number> {
   switch (request.kind) {
     case "ask":
@@ -87,6 +95,8 @@ async function make(ctx: Context, origin: Origin, request: Request): Promise<num
       return ctx.signal<number>(request.name);
     case "child":
       return ctx.call(errand, { origin, request });
+    case "signoff":
+      return ctx.call(signoff, { origin, request });
     case "label":
       ctx.label(`account-${request.account}`, String(request.argument));
       return 0;

@@ -60,6 +60,8 @@ struct Request {
     account: u32,
     argument: u64,
     key: String,
+    url: Option<String>,
+    answer: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -105,11 +107,20 @@ async fn errand(ctx: Context, request: Request) -> Result<u64> {
     step(&ctx, request).await
 }
 
+async fn signoff(ctx: Context, request: Request) -> Result<u64> {
+    let link = ctx.callback::<u64>()?;
+    let request = Request { url: Some(link.url()?), ..request };
+    step(&ctx, Request { kind: "offer".to_owned(), name: "offer".to_owned(), ..request.clone() }).await?;
+    let answer = Some(link.receive().await?);
+    step(&ctx, Request { kind: "payment".to_owned(), name: "payment".to_owned(), answer, ..request }).await
+}
+
 async fn make(ctx: &Context, request: Request) -> Result<u64> {
     Ok(match request.kind.as_str() {
         "ask" => ctx.signal(&request.name).about(&request.argument).receive::<u64>().await?,
         "approve" => ctx.signal(&request.name).receive::<u64>().await?,
         "child" => ctx.child(&format!("{NAME}.errand"), &request).call::<u64>().await?,
+        "signoff" => ctx.child(&format!("{NAME}.signoff"), &request).call::<u64>().await?,
         "label" => ctx.label(&format!("account-{}", request.account), &request.argument.to_string()).map(|()| 0)?,
         "sleep" => ctx.sleep(Duration::from_millis(1)).await.map(|()| 0)?,
         _ => step(ctx, request).await?,
@@ -136,6 +147,8 @@ async fn run_task(
                 account: *account,
                 argument: argument.and_then(|id| values[id]).map_or(0, |value| value + 1),
                 key: keys.get(id).cloned().unwrap_or_default(),
+                url: None,
+                answer: None,
             };
             values[*id] = Some(make(ctx, request).await?);
         }
@@ -208,4 +221,5 @@ pub(crate) fn app() -> App {
         .compensation("undo", undo)
         .add_workflow(declare("kept").keep_checkpoints(8))
         .add_workflow(App::without_protocol("errand").role_with("errand", errand, shared()))
+        .add_workflow(App::without_protocol("signoff").role_with("signoff", signoff, shared()))
 }

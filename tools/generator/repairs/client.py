@@ -5,17 +5,23 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
+import re
 import time
 from collections import Counter
 from dataclasses import asdict
 from pathlib import Path
+from random import Random
 from typing import Any
+from urllib.parse import unquote
 
 import rekindle
+from rekindle.client import aio, apps_pb2
+from rekindle.client.routing import Attempts
 
 from ..history import Violation, note
 from ..kills import Killer
-from .judge import Ending, Judge
+from .judge import Ending, Judge, Link
 from .programs import SUSPECT, Writer
 from .provider import Provider, Request
 from .reference import answer
@@ -24,6 +30,8 @@ _END = "end"
 _FIRST_POLL_INTERVAL = 0.05
 _MAX_POLL_INTERVAL = 1.0
 _MAX_REFUSALS = 5
+_CLICK_EFFECT_TIME = 0.3
+"""Lets a child that wrongly runs act on a click, before the operator's next command cancels it."""
 
 
 class Repair:
@@ -33,6 +41,8 @@ class Repair:
         self._client, self._killer, self._path = client, killer, path
         self._program, self._provider = Writer(seed).program(), Provider()
         self._judge = Judge(self._program, self._provider)
+        self._random = Random(seed)
+        self._unclicked: list[str] = []
         self._origin: dict[str, Any] = {}
         self._answered: set[int] = set()
         self._late_answers: set[str] = set()
@@ -58,11 +68,13 @@ class Repair:
         violations = self._violations + self._judge.check_provider()
         if info.status != "completed":
             return violations or [Violation("status", f"the session is {info.status}: {info.reason}")]
+        values = await handle.result()
+        violations += self._judge.check_answers(values) + self._judge.check_repeats(values)
         if self._counts["paused"]:
             return violations
         self._counts["finished without a pause"] += 1
         listed = [f"{step.name}: {step.fate}" for step in info.orphaned_steps]
-        return violations + self._judge.check_ending(Ending(await handle.result(), dict(info.labels), listed))
+        return violations + self._judge.check_ending(Ending(values, dict(info.labels), listed))
 
     async def _act(self, handle: rekindle.AsyncHandle, info: rekindle.SessionInfo) -> bool:
         """Does the next thing that the session waits for. Returns whether there was one."""
@@ -75,9 +87,12 @@ class Repair:
             self._violations += [Violation("second pause", reason)] if self._counts["paused"] else violations
             self._counts.update(["paused", *["of them for a UUID"] * ("`ctx.uuid()`" in reason)])
             if not self._violations:
+                await self._click_some("during a pause")
                 await self._resume(handle)
         elif not self._counts["repairs"] and (is_at_end or self._is_impatient(info)):
             await self._repair(handle, is_at_end)
+        elif self._unclicked and (not self._counts["repairs"] or info.status == "waiting" or self._random.random() < 0.1):
+            await self._click(self._unclicked.pop(0), "after the repair" if self._counts["repairs"] else "before the repair")
         elif questions:
             await self._answer(handle, questions[0])
         else:
@@ -85,19 +100,25 @@ class Repair:
         return True
 
     async def _resume(self, handle: rekindle.AsyncHandle) -> None:
-        """Keeps the answers since the repair if it is asked, because they are those of the corrected program."""
+        """Passes only the flags that a refusal asks for. The answers since the repair are those of the corrected program."""
         try:
             await handle.resume()
         except rekindle.InvalidRequest as refusal:
-            if any(f"`{label}`" in str(refusal) for label in self._late_answers):
-                self._counts["resumes that keep an answer"] += 1
-                await handle.resume(keep=sorted(self._late_answers))
-            else:
-                self._violations.append(Violation("refusal", str(refusal)))
+            confirm = re.findall(r"--confirm '?([^\s`']+)", str(refusal))
+            keep = sorted(label for label in self._late_answers if f"`--keep {label}`" in str(refusal))
+            note(self._path, "choices", {"confirm": confirm, "keep": keep})
+            self._judge.confirmed.update(confirm)
+            self._counts.update(["resumes that confirm"] * bool(confirm) + ["resumes that keep an answer"] * bool(keep))
+            try:
+                await handle.resume(confirm=confirm, keep=keep)
+            except rekindle.InvalidRequest as second:
+                self._violations.append(Violation("refusal", str(second)))
 
     def _is_impatient(self, info: rekindle.SessionInfo) -> bool:
         patience = self._program.patience
         is_stored = any(step.name == SUSPECT and step.succeeded for step in info.steps)
+        if is_stored and self._unclicked and self._random.random() < 0.6:
+            return True
         return patience is not None and self._requests_since_wrong >= patience and is_stored
 
     async def _repair(self, handle: rekindle.AsyncHandle, is_at_end: bool) -> None:
@@ -119,7 +140,31 @@ class Repair:
             if not may_retry or self._counts["refusals"] > _MAX_REFUSALS:
                 self._violations.append(Violation("refusal", str(refusal)))
         else:
-            self._counts.update(["repairs", *["of running sessions"] * (not is_at_end)])
+            self._counts.update(["repairs", *["of running sessions"] * (not is_at_end), *["with open links"] * bool(self._unclicked)])
+            await self._click_some("right after the repair")
+
+    async def _click_some(self, point: str) -> None:
+        for url in [it for it in self._unclicked if self._random.random() < 0.5]:
+            self._unclicked.remove(url)
+            await self._click(url, point)
+            await asyncio.sleep(_CLICK_EFFECT_TIME)
+
+    async def _click(self, url: str, point: str) -> None:
+        """Posts the value that the link's mail has shown. The link of a cancelled child is unknown."""
+        link, (*_, id, token) = self._judge.links[url], map(unquote, url.split("/"))
+        payload = apps_pb2.Payload(content_type="application/json", data=str(link.shown).encode())
+        request = apps_pb2.AppCallbackRequest(request_id=os.urandom(16), id=id, token=token, payload=payload)
+        note(self._path, "click", [point, url])
+        try:
+            # The SDK has no method that posts to a callback.
+            await aio._call(Attempts(self._client._router), "Callback", request)
+        except rekindle.ClientError as refusal:
+            if refusal.code != "UNKNOWN_CALLBACK":
+                raise
+            self._counts["refused clicks"] += 1
+        else:
+            link.clicked = "after" if self._counts["repairs"] else "before"
+            self._counts[f"clicks {point}"] += 1
 
     async def _answer(self, handle: rekindle.AsyncHandle, question: rekindle.Question) -> None:
         kind, _, id = question.label.partition("-")
@@ -153,7 +198,13 @@ class Repair:
         is_suspect = message["name"] == SUSPECT
         self._requests_since_wrong += is_suspect or self._requests_since_wrong >= 0
         request = Request(message["kind"], message["account"], message["argument"])
-        return self._provider.perform(message["key"], request, is_wrong=is_suspect and not self._is_corrected)
+        result = self._provider.perform(message["key"], request, is_wrong=is_suspect and not self._is_corrected)
+        if request.kind == "offer" and message["url"] not in self._judge.links:
+            self._judge.links[message["url"]] = Link(request.argument)
+            self._unclicked.append(message["url"])
+        elif request.kind == "payment":
+            self._judge.links[message["url"]].payment = (result, request.argument, message["answer"])
+        return result
 
     def counts(self) -> Counter[str]:
         """What has happened, for the summary."""

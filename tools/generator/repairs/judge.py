@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass
 
 from ..history import Violation
-from .programs import Program, Values
+from .programs import SUSPECT, Program, Values
 from .provider import FIRST_RECEIPT, Provider
 from .reference import STEPS, Reference
 
 _DOUBT = "(it may have taken effect)"
-_NAMES = {"mail": "step `mail(", "child": "child `", "hold": "`ctx.uuid()`"}
+_STEP_NAMES = {"mail", "book", "hold", SUSPECT}
+_NAMES = {"mail": "step `mail(", "child": "child `", "signoff": "child `", "hold": "`ctx.uuid()`"}
 """How a pause names each kind of call that a repair cannot safely redo."""
 
 
@@ -23,18 +25,37 @@ class Ending:
     listed: list[str]
 
 
+@dataclass
+class Link:
+    """The link of a `signoff`.
+
+    Attributes:
+        shown: The argument in its mail, which a click posts as its answer.
+        clicked: Whether the cluster has accepted a click "before" or "after" the repair.
+        payment: The receipt, the argument and the answer of the payment that has followed.
+    """
+
+    shown: int
+    clicked: str | None = None
+    payment: tuple[int, int, int] | None = None
+
+
 class Judge:
     """The rules for one program.
 
     Attributes:
         is_late: The operator has repaired the session after its last call.
         known_keys: How many keys the provider had seen at the repair.
+        confirmed: The names of the steps and children that the operator has accepted as repeats.
+        links: By their URLs.
     """
 
     def __init__(self, program: Program, provider: Provider) -> None:
         self._program, self._provider = program, provider
         self.first, self.corrected = Reference(program, is_corrected=False), Reference(program, is_corrected=True)
         self.is_late, self.known_keys = False, 0
+        self.confirmed: set[str] = set()
+        self.links: dict[str, Link] = {}
         self._named_doubts = 0
 
     def _first_redone_block(self) -> int:
@@ -68,6 +89,29 @@ class Judge:
             faults += [f"{request} is compensated before a later effect" for request, _ in provider.overtaken]
         return [Violation("provider", fault) for fault in faults]
 
+    def check_answers(self, values: Values) -> list[Violation]:
+        """A click pays only what its mail has shown. After the repair, it counts only for a child that the corrected program calls."""
+        violations = []
+        for url, link in self.links.items():
+            if link.payment is None:
+                continue
+            receipt, argument, answer = link.payment
+            if not link.shown == argument == answer:
+                violations.append(Violation("unseen question", f"the answer {answer} to an offer of {link.shown} has paid {argument}"))
+            elif link.clicked != "before" and receipt not in values:
+                violations.append(Violation("stale answer", f"{url} has paid {argument} after the repair had dropped its child"))
+        return violations
+
+    def check_repeats(self, values: Values) -> list[Violation]:
+        """An effect that stays although the result does not use it has needed the operator's `confirm`."""
+        standing = self._provider.standing.items()
+        unused = Counter(effect.request.kind for receipt, effect in standing if receipt not in values)
+        used_offers = sum(effect.request.kind == "payment" and receipt in values for receipt, effect in standing)
+        children, confirmed_children = unused["child"] + unused["offer"] - used_offers, len(self.confirmed - _STEP_NAMES)
+        faults = [f"{unused['mail']} mails stay"] if unused["mail"] and "mail" not in self.confirmed else []
+        faults += [f"{children} children stay, and {confirmed_children} are confirmed"] if children > confirmed_children else []
+        return [Violation("unconfirmed repeat", fault) for fault in faults]
+
     def check_ending(self, ending: Ending) -> list[Violation]:
         """A session that has not paused ends like the corrected program, and has kept what precedes its first change."""
         provider, expected = self._provider, self.corrected
@@ -82,7 +126,7 @@ class Judge:
             "needless report": (ending.listed, []),
         }
         violations = [Violation(rule, f"{own}, and not {its}") for rule, (own, its) in comparisons.items() if own != its]
-        calls, most = len(provider.results) - self.known_keys, sum(kind in STEPS for kind in self._redone_kinds(expected))
+        calls, most = len(provider.results) - self.known_keys, sum(STEPS.get(kind, 0) for kind in self._redone_kinds(expected))
         if self.is_late and calls > most:
             violations.append(Violation("repeat", f"{calls} calls have run after the repair, and at most {most} had to"))
         return violations

@@ -9,7 +9,7 @@ from ..dice import Dice
 Values = list[int | None]
 """The result of each call so far, by its id."""
 
-_WEIGHTS = {"read": 20, "book": 14, "hold": 3, "label": 6, "mail": 2, "child": 2, "ask": 2, "approve": 2, "sleep": 2}
+_WEIGHTS = {"read": 20, "book": 14, "hold": 3, "label": 6, "mail": 2, "child": 2, "signoff": 7, "ask": 2, "approve": 2, "sleep": 2}
 _SOURCES = ("read", "ask", "approve")
 SUSPECT = "suspect"
 """The name of the step that is repaired. Any other step is named after its kind, so equal calls occur in several places."""
@@ -25,6 +25,7 @@ class Call:
     | `book` | a step with a compensation, which its provider knows by its idempotency key |
     | `hold` | the same, known by a `ctx.uuid()` that is drawn at the start of its block |
     | `mail`, `child` | a step without a compensation, and a child session that runs one |
+    | `signoff` | a child session that mails an `offer` with a link, waits for the click, and makes a `payment` |
     | `ask`, `approve` | a wait for a signal, with and without `about=` |
     | `label`, `sleep` | sets the label of its account, and waits a millisecond |
 

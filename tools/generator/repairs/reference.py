@@ -5,8 +5,8 @@ from __future__ import annotations
 from .programs import Call, Program, Values
 from .provider import Provider, Request
 
-STEPS = ("read", "book", "hold", "mail", "child")
-"""The kinds that reach the provider."""
+STEPS = {"read": 1, "book": 1, "hold": 1, "mail": 1, "child": 1, "signoff": 2}
+"""The kinds that reach the provider, with their numbers of requests."""
 
 
 def answer(argument: int) -> int:
@@ -40,6 +40,9 @@ class Reference:
         source = None if call.argument is None else self.values[call.argument]
         request = Request(call.kind, call.account, 0 if source is None else source + 1)
         self.requests[-1].append((call.id, request))
+        if call.kind == "signoff":
+            self.provider.perform(f"offer {call.id}", request._replace(kind="offer"), is_wrong)
+            return self.provider.perform(str(call.id), request._replace(kind="payment"), is_wrong)
         if call.kind in STEPS:
             return self.provider.perform(str(call.id), request, is_wrong)
         if call.kind == "label":

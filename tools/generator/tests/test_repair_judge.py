@@ -2,7 +2,7 @@
 
 import pytest
 
-from tools.generator.repairs.judge import Ending, Judge
+from tools.generator.repairs.judge import Ending, Judge, Link
 from tools.generator.repairs.programs import SUSPECT, Block, Call, Program
 from tools.generator.repairs.provider import Provider, Request
 
@@ -76,3 +76,23 @@ def test_a_pause_names_an_effect_and_precedes_all_compensations(kind, undone, br
     judge, provider = after_first_run(kind)
     provider.compensations = undone
     assert rules(judge.check_pause(PAUSE, has_lost_worker=False)) == broken
+
+
+@pytest.mark.parametrize(
+    ("shown", "clicked", "is_used", "broken"),
+    [(9, "after", True, []), (9, "before", False, []), (9, "after", False, ["stale answer"]), (8, "before", True, ["unseen question"])],
+)
+def test_a_click_counts_only_for_the_question_in_its_mail(shown, clicked, is_used, broken):
+    judge, _ = after_first_run("signoff")
+    judge.links["url"] = Link(shown, clicked, payment=(200, 9, shown))
+    assert rules(judge.check_answers([200] if is_used else [])) == broken
+
+
+@pytest.mark.parametrize(("kind", "name"), [("mail", "mail"), ("child", "job:errand:1"), ("signoff", "job:signoff:1")])
+def test_an_effect_that_stays_unused_needs_a_confirmation(kind, name):
+    judge, _ = after_first_run(kind)
+    assert judge.check_repeats(judge.first.values) == []
+    without_it = judge.first.values[:-1]
+    assert rules(judge.check_repeats(without_it)) == ["unconfirmed repeat"]
+    judge.confirmed.add(name)
+    assert judge.check_repeats(without_it) == []
