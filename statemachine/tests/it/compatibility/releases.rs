@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
-use rekindle_statemachine::apps::directive::Assignment;
+use rekindle_statemachine::apps::directive::{Assignment, Notices};
 use rekindle_statemachine::apps::history::{self, Finished, Kind, Segment};
 use rekindle_statemachine::apps::offloading::{RecordId, is_record_key};
 use rekindle_statemachine::apps::session::Outputs;
@@ -274,5 +274,23 @@ fn the_index_of_a_release_leads_to_segments_with_the_records_that_they_replaced(
             assert_eq!(segment.journals(generation), Ok(journals));
         }
         assert!(with_journals > 0, "{release} has no archived journals");
+    }
+}
+
+#[test]
+fn the_state_of_every_release_is_restored_with_all_sessions_paused() {
+    for (release, _) in RELEASES {
+        let mut count = 0;
+        for index in snapshots(release) {
+            let bytes = fs::read(directory(release).join(format!("{index}.snapshot"))).expect("recorded bytes");
+            let mut machine = StateMachine::restore(&bytes).expect("a recorded snapshot");
+            machine.pause_everything(NodeId(1), "2030-01-31T12:00:00Z").expect("a state that can be paused");
+            let machine = StateMachine::restore(&machine.snapshot()).expect("its own snapshot");
+            for session in machine.apps().loaded_sessions() {
+                assert!(Notices::from(session).pause, "{release}: `{}` is not paused at {index}", session.id);
+                count += 1;
+            }
+        }
+        assert!(count > 0, "{release} has no unfinished session");
     }
 }
