@@ -42,6 +42,8 @@ pub const NO_BLOB_STORE: &str = "NO_BLOB_STORE";
 pub const VALUE_UNAVAILABLE: &str = "VALUE_UNAVAILABLE";
 /// Reason: only the session's tombstone is left.
 pub const SESSION_ERASED: &str = "SESSION_ERASED";
+/// Reason: the id of a start belongs to a session with another input.
+pub const INPUT_MISMATCH: &str = "INPUT_MISMATCH";
 /// The metadata key with the index of the log entry that produced a response.
 pub const REVISION: &str = "rekindle-revision";
 

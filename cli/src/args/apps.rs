@@ -126,8 +126,8 @@ pub(crate) struct AppStart {
     /// For an app: send this signal to the new session, or to the unfinished one that has the id
     #[arg(long, value_name = "NAME=JSON", value_parser = variable, conflicts_with = "from")]
     pub(crate) signal: Option<(String, String)>,
-    /// For an app: replace a finished session that has the id
-    #[arg(long, value_name = "WHICH", value_parser = ["finished"], conflicts_with = "from")]
+    /// For an app: replace a finished session that has the id, or accept an existing one whatever its input
+    #[arg(long, value_name = "WHICH", value_parser = ["finished", "existing"], conflicts_with = "from")]
     pub(crate) reuse: Option<String>,
     /// For an app: start this workflow of the app
     #[arg(long, value_name = "NAME")]

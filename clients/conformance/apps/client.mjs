@@ -44,10 +44,11 @@ async function history() {
   assert.deepEqual(await all(handle.outputs()), ["a", "b"]);
   assert.deepEqual(await handle.result(), ["a", "b"]);
   assert.deepEqual(await all(handle.outputs("main", { after: 1, follow: false })), ["b"]);
-  assert.deepEqual([handle.created, (await start("steps", null, options)).handle.created], [true, false]);
+  assert.deepEqual([handle.created, (await start("steps", null, { ...options, reuse: "existing" })).handle.created], [true, false]);
   const again = (/** @type {unknown} */ input) => client.start("scenarios-typescript", input, options);
   const { input } = await handle.status();
-  assert.deepEqual([(await again(input)).inputDiffers, (await again("other")).inputDiffers], [false, true]);
+  assert.equal((await again(input)).created, false);
+  await assert.rejects(again("other"), (error) => error instanceof rekindle.InputMismatch && error.session.id === handle.id);
   const { status, steps, labels, finished } = await client.session(options.id).status();
   assert.deepEqual([status, steps.map(({ name }) => name), labels], ["completed", ["effect", "effect"], options.labels]);
   assert.ok(finished instanceof Date);

@@ -93,10 +93,14 @@ def unpack(delivery: Body) -> tuple[CallbackRequest, str, bytes]:
 def form(annotation: Any, prompt: str | None = None) -> str:
     """Describes an expected value for the `expect` frame. Of a schema that is too large, only the type remains."""
     schema: dict[str, Any] = {}
-    # The form is only for display, so a type without a schema must still work.
+    accepts: dict[str, Any] = {}
+    # The role checks each value itself, so a type without a schema must still work.
     with contextlib.suppress(TypeError, ValueError):
-        schema = _schema(annotation)
-    text = json.dumps({"schema": schema, "prompt": prompt}, ensure_ascii=False, default=str)
+        schema, accepts = _schema(annotation), _schema(annotation, is_complete=True)
+    described = {"schema": schema, "prompt": prompt}
+    text = json.dumps(described | {"accepts": accepts == schema or accepts}, ensure_ascii=False, default=str)
+    if len(text.encode()) > _FORM_BYTES:
+        text = json.dumps(described, ensure_ascii=False, default=str)
     if len(text.encode()) > _FORM_BYTES:
         return json.dumps({"schema": {"type": schema.get("type")}, "prompt": prompt}, ensure_ascii=False)
     return text
@@ -119,7 +123,7 @@ def answer_forms(annotations: Mapping[str, Any]) -> str:
 
 
 @lru_cache(maxsize=256)
-def _schema(annotation: Any) -> dict[str, Any]:
+def _schema(annotation: Any, is_complete: bool = False) -> dict[str, Any]:
     from .schemas import json_schema
 
-    return json_schema(annotation)
+    return json_schema(annotation, is_complete=is_complete)

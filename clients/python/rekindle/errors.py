@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from .client.models import SessionInfo
@@ -187,8 +187,15 @@ class SessionExists(ClientError):
     code = "SESSION_EXISTS"
 
 
-class InputMismatchWarning(UserWarning):
-    """`start` returned an existing session whose input differs from the given one, which is not used."""
+class InputMismatch(ClientError):
+    """The id belongs to a session with another input.
+
+    Attributes:
+        session: The handle of that session. None from `sql.start_in`, which does not contact the cluster.
+    """
+
+    code = "INPUT_MISMATCH"
+    session: Any = None
 
 
 class OrphanedStepsWarning(UserWarning):

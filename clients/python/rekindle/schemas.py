@@ -13,6 +13,7 @@ from datetime import date, datetime, time, timedelta
 from enum import Enum
 from typing import Any, get_args, get_origin
 
+from .codecs import custom
 from .codecs.plain import TEXT_TYPES, lineage
 
 Schema = dict[str, Any]
@@ -48,19 +49,22 @@ def payload_type(names: Sequence[str], scope: Mapping[str, Any]) -> Any:
     return None if not resolved else resolved[0] if len(resolved) == 1 else types.GenericAlias(tuple, resolved)
 
 
-def json_schema(annotation: Any, outer: tuple[Any, ...] = ()) -> Schema:
-    """Describes the JSON that an annotation accepts, without references. A type inside itself accepts any value."""
+def json_schema(annotation: Any, outer: tuple[Any, ...] = (), *, is_complete: bool = False) -> Schema:
+    """Describes the JSON that an annotation accepts, without references. A type inside itself accepts any value.
+
+    With `is_complete`, the schema also admits each value that the decoder converts, such as a number for a `Decimal`.
+    """
     if annotation is Any or any(annotation is it for it in outer):
         return {}
     origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
 
     def inner(member: Any) -> Schema:
-        return json_schema(type(None) if member is None else member, (*outer, annotation))
+        return json_schema(type(None) if member is None else member, (*outer, annotation), is_complete=is_complete)
 
     if origin is typing.Annotated and any(
         type(it).__module__.startswith(("pydantic", "annotated_")) for it in arguments[1:]
     ):
-        return _pydantic(annotation)
+        return {} if is_complete else _pydantic(annotation)
     if origin is typing.Annotated or getattr(origin, "_name", None) in ("Required", "NotRequired", "ReadOnly"):
         return inner(arguments[0])
     if origin is typing.Union or origin is types.UnionType:
@@ -71,8 +75,10 @@ def json_schema(annotation: Any, outer: tuple[Any, ...] = ()) -> Schema:
         return inner(origin.__supertype__)
     if not isinstance(origin, type):
         return {}
+    if is_complete and _converts(origin):
+        return {}
     if hasattr(origin, "__get_pydantic_core_schema__") or hasattr(origin, "__pydantic_validator__"):
-        return _pydantic(annotation)
+        return _model_outline(origin) if is_complete else _pydantic(annotation)
     if issubclass(origin, Enum):
         return _choice(list(origin))
     if dataclasses.is_dataclass(origin) or hasattr(origin, "__required_keys__") or hasattr(origin, "_fields"):
@@ -89,6 +95,25 @@ def json_schema(annotation: Any, outer: tuple[Any, ...] = ()) -> Schema:
     if issubclass(origin, abc.Iterable):
         return {"type": "array", "items": inner(arguments[0]) if arguments else {}}
     return {}
+
+
+def _converts(cls: type) -> bool:
+    """Whether its decoder accepts other forms than the one that its schema shows."""
+    if issubclass(cls, Enum):
+        return next(base for base in cls.__mro__ if "_missing_" in vars(base)) is not Enum or custom.find(cls) is not None
+    is_lenient = issubclass(cls, timedelta) or hasattr(cls, "_fields") or bool(lineage(cls) & TEXT_TYPES)
+    return is_lenient or custom.find(cls) is not None
+
+
+def _model_outline(cls: Any) -> Schema:
+    """The required fields of a pydantic model. It converts their values, and a validator or an alias may supply them."""
+    if "pydantic.BaseModel" not in lineage(cls) or cls.__pydantic_root_model__ or cls.__pydantic_custom_init__:
+        return {}
+    model = cls.__pydantic_core_schema__
+    if model.get("type") != "model" or model["schema"].get("type") != "model-fields":
+        return {}
+    fields = cls.model_fields.items()
+    return {"type": "object", "required": [name for name, it in fields if it.is_required() and not it.validation_alias]}
 
 
 def _choice(members: Sequence[Any]) -> Schema:

@@ -87,5 +87,5 @@ class StartOptions(CallOptions, total=False):
     delay: Duration | datetime | None
     labels: Mapping[str, object] | None
     signal: tuple[str, Any] | str | None
-    reuse: Literal["finished"] | None
+    reuse: Literal["finished", "existing"] | None
     debounce: Duration | None

@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use serde_json::Value;
 
 pub use self::feeds::Items;
 pub use self::handle::Handle;
@@ -85,6 +84,12 @@ impl StartOptions {
     /// Deletes a finished session that has the id, and starts a new one.
     pub fn reuse_finished(mut self) -> Self {
         self.0.reuse_finished = true;
+        self
+    }
+
+    /// Accepts the session that has the id, whatever its input.
+    pub fn reuse_existing(mut self) -> Self {
+        self.0.reuse_existing = true;
         self
     }
 
@@ -195,45 +200,34 @@ impl Client {
         self.start_with(app, input, StartOptions::default()).await
     }
 
-    /// Starts a session, or returns the one that already has this id, running or finished. That session keeps its own input;
-    /// see [`Handle::input_differs`].
+    /// Starts a session, or returns the one that already has this id, running or finished.
     ///
     /// # Errors
-    /// Among others, `UnknownApp`, `QueueFull`, and `SessionExists` if the id belongs to another app.
+    /// Among others, `UnknownApp`, `QueueFull`, and `SessionExists` if the id belongs to another app. `InputMismatch` if its session has
+    /// another input: [`Error::session`] names it, and [`StartOptions::reuse_existing`] accepts it.
     pub async fn start_with<T: Encode + ?Sized>(
         &self,
         app: &str,
         input: &T,
         StartOptions(mut request): StartOptions,
     ) -> Result<Handle, Error> {
-        let input = input.encode()?.within(VALUE_BYTES, "the input")?;
-        request.input = Some(input.clone().into());
+        request.input = Some(input.encode()?.within(VALUE_BYTES, "the input")?.into());
         app.clone_into(&mut request.app);
         request.request_id = handle::request_id();
         if request.id.is_empty() {
             request.id = uuid(rand::random());
         }
-        let reply =
-            Attempts::new(&self.router).call(&request, |mut api, it| async move { api.start(it).await }).await?;
+        let reply = Attempts::new(&self.router).call(&request, |mut api, it| async move { api.start(it).await }).await;
+        let reply = reply.map_err(|error| error.of_start(&request.id))?;
         if !reply.debounced_id.is_empty() {
             return Ok(self.session(&reply.debounced_id));
         }
-        let mut handle = Handle { created: reply.created, ..self.session(&request.id) };
-        // A token may start sessions that it cannot read.
-        if !reply.created
-            && let Ok(known) = handle.status().await
-        {
-            // Another client may have written the same JSON differently.
-            let is_same_json =
-                matches!((known.input.decode::<Value>(), input.decode::<Value>()), (Ok(a), Ok(b)) if a == b);
-            handle.input_differs = known.input != input && !is_same_json;
-        }
-        Ok(handle)
+        Ok(Handle { created: reply.created, ..self.session(&request.id) })
     }
 
     /// The handle of a session. Does not contact the cluster.
     pub fn session(&self, id: &str) -> Handle {
-        Handle { router: Arc::clone(&self.router), id: id.to_owned(), created: false, input_differs: false }
+        Handle { router: Arc::clone(&self.router), id: id.to_owned(), created: false }
     }
 
     /// The sessions that match, newest first. Pages are fetched on demand.

@@ -114,6 +114,8 @@ kinds! {
     UnknownSession = "UNKNOWN_SESSION",
     /// The id belongs to a session of another app or of a deployment file.
     SessionExists = "SESSION_EXISTS",
+    /// The id belongs to a session with another input, which [`Error::session`] names.
+    InputMismatch = "INPUT_MISMATCH",
     /// The session has finished.
     SessionEnded = "SESSION_ENDED",
     /// The session has finished, and its values were erased.
@@ -156,6 +158,7 @@ pub struct Error {
     mark: Option<ErrorKind>,
     /// The name of the step of a cleanup that has failed with it.
     pub(crate) cleanup_step: Option<Box<str>>,
+    session: Option<Box<str>>,
 }
 
 impl Error {
@@ -192,6 +195,16 @@ impl Error {
         self.retry_after.as_ref().map(|delay| delay.0)
     }
 
+    /// For [`ErrorKind::InputMismatch`], the id of the existing session, which [`Client::session`](crate::Client::session) takes.
+    pub fn session(&self) -> Option<&str> {
+        self.session.as_deref()
+    }
+
+    /// Completes the error of a start with this id.
+    pub(crate) fn of_start(self, id: &str) -> Self {
+        Error { session: (self.kind() == ErrorKind::InputMismatch).then(|| id.into()), ..self }
+    }
+
     pub(crate) fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
         Self::coded(kind.code(), message, None)
     }
@@ -204,6 +217,7 @@ impl Error {
             caught: None,
             mark: None,
             cleanup_step: None,
+            session: None,
         }
     }
 

@@ -155,6 +155,11 @@ export class SessionExists extends ClientError {
   static override readonly code = "SESSION_EXISTS";
 }
 
+/** The id belongs to a session with another input. */
+export class InputMismatch extends ClientError {
+  static override readonly code = "INPUT_MISMATCH";
+}
+
 /** The call needs a session that has not finished. */
 export class SessionEnded extends ClientError {
   static override readonly code = "SESSION_ENDED";

@@ -4,7 +4,7 @@ import type { ParseOptions, WaitOptions } from "./context.js";
 import type { Duration } from "./durations.js";
 
 export interface Described {
-  /** A JSON schema of the value, such as `{ type: "boolean" }`, from which forms are built. */
+  /** A JSON schema of the value, such as `{ type: "boolean" }`, from which forms are built. The cluster refuses a signal that contradicts it. */
   schema?: object;
 }
 

@@ -87,6 +87,8 @@ async fn play(
 ) -> Result<v1::AppSession> {
     let (client, id) = (embedded::client(site, global)?, launch.request.id.clone());
     launch.request.app = with_workflow(&embedded::deploy(site, global, revision).await?.app, workflow);
+    // Without an input, the command continues the session that has the id.
+    launch.request.reuse_existing = launch.request.input.is_none();
     if !launch.start(&client).await.map_err(with_workflow_hint)?.1 {
         resume(&client, &id).await?;
     }

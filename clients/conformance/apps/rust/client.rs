@@ -74,8 +74,11 @@ async fn results(sessions: &Sessions<'_>) -> Result {
     assert_eq!(handle.outputs_after::<String>(Some("main"), 1, false).try_collect::<Vec<_>>().await?, ["b"]);
     assert_eq!(kind(handle.result::<u8>().await), Some(ErrorKind::Payload));
     let again = sessions.start("steps", "steps", Value::Null).await?;
-    assert!(!again.created() && !again.input_differs());
-    assert!(sessions.start("steps", "steps", Value::Bool(true)).await?.input_differs());
+    assert!(!again.created());
+    let conflict =
+        sessions.start("steps", "steps", Value::Bool(true)).await.err().ok_or("another input was accepted")?;
+    let conflict = conflict.downcast_ref::<Error>().ok_or("it is not an error of the SDK")?;
+    assert_eq!((conflict.kind(), conflict.session()), (ErrorKind::InputMismatch, Some(again.id())));
     assert_eq!(again.result::<Vec<String>>().await?, ["a", "b"]);
     assert_eq!(kind(again.cancel("late").await), Some(ErrorKind::SessionEnded));
 

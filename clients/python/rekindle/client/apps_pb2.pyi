@@ -579,7 +579,7 @@ class AppAllowedMessage(_message.Message):
     def __init__(self, role: _Optional[str] = ..., to: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppStartRequest(_message.Message):
-    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision", "signal", "signal_payload", "reuse_finished", "request_id", "traceparent", "tracestate", "key", "priority", "debounce_ms", "run_registration")
+    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision", "signal", "signal_payload", "reuse_finished", "request_id", "reuse_existing", "traceparent", "tracestate", "key", "priority", "debounce_ms", "run_registration")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -606,6 +606,7 @@ class AppStartRequest(_message.Message):
     SIGNAL_PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     REUSE_FINISHED_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    REUSE_EXISTING_FIELD_NUMBER: _ClassVar[int]
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     TRACESTATE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
@@ -624,13 +625,14 @@ class AppStartRequest(_message.Message):
     signal_payload: Payload
     reuse_finished: bool
     request_id: bytes
+    reuse_existing: bool
     traceparent: str
     tracestate: str
     key: str
     priority: int
     debounce_ms: int
     run_registration: str
-    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ..., revision: _Optional[int] = ..., signal: _Optional[str] = ..., signal_payload: _Optional[_Union[Payload, _Mapping]] = ..., reuse_finished: _Optional[bool] = ..., request_id: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., debounce_ms: _Optional[int] = ..., run_registration: _Optional[str] = ...) -> None: ...
+    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ..., revision: _Optional[int] = ..., signal: _Optional[str] = ..., signal_payload: _Optional[_Union[Payload, _Mapping]] = ..., reuse_finished: _Optional[bool] = ..., request_id: _Optional[bytes] = ..., reuse_existing: _Optional[bool] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., debounce_ms: _Optional[int] = ..., run_registration: _Optional[str] = ...) -> None: ...
 
 class AppStartReply(_message.Message):
     __slots__ = ("created", "debounced_id")

@@ -1,25 +1,32 @@
-"""Tells the caller of `start` that an existing session keeps its own input."""
+"""Compares the input of a start with that of an earlier one, where the cluster cannot."""
 
 from __future__ import annotations
 
-import warnings
+from typing import Any
 
 from .. import codecs
-from ..errors import InputMismatchWarning, PayloadError
+from ..codecs import plain
+from ..errors import PayloadError
 from . import apps_pb2 as pb
 
 
-def is_same(request: pb.AppStartRequest, session: pb.AppSession) -> bool:
+def is_same(request: pb.AppStartRequest, earlier: pb.AppSession | pb.AppStartRequest) -> bool:
     """JSON is compared by value, because another client may have written it."""
-    given, known = ((it.input.content_type, it.input.data) for it in (request, session))
+    given, known = ((it.input.content_type, it.input.data) for it in (request, earlier))
     try:
         return given == known or (codecs.plain.is_json(given[0]) and codecs.plain.is_json(known[0]) and codecs.decode(*given) == codecs.decode(*known))
     except PayloadError:
         return False
 
 
-def warn_if_other(request: pb.AppStartRequest, session: pb.AppSession) -> None:
-    """Warns with `InputMismatchWarning`."""
-    if not is_same(request, session):
-        text = f"session `{request.id}` already exists with another input, which it keeps; use another id to run this one"
-        warnings.warn(text, InputMismatchWarning, stacklevel=3)
+def varies(input: Any) -> bool:
+    """Whether a codec encodes it differently each time, as one that encrypts does."""
+    return type(plain.encode_message(input)[1]) is plain.VaryingParts
+
+
+def decodes_to(session: pb.AppSession, input: Any) -> bool:
+    """Whether the session's input is an equal value of the same type."""
+    try:
+        return bool(codecs.decode(session.input.content_type, session.input.data, type(input)) == input)
+    except (PayloadError, ValueError):
+        return False

@@ -75,12 +75,13 @@ def start(
         delay_ms=None if delay is None else milliseconds(max(0, seconds(delay)), "delay"),
         labels=None if labels is None else _labels(labels),
         sizes=None if sizes is None else _sizes(sizes),
-        reuse_finished=reuse is not None,
+        reuse_finished=reuse == "finished",
+        reuse_existing=reuse == "existing",
         traceparent=trace.get("traceparent"),
         tracestate=trace.get("tracestate"),
     )
-    if reuse not in (None, "finished"):
-        raise InvalidRequest(f'`reuse` must be "finished" or None, but is {reuse!r}')
+    if reuse not in (None, "finished", "existing"):
+        raise InvalidRequest(f'`reuse` must be "finished", "existing" or None, but is {reuse!r}')
     if signal is not None:
         pair = (signal, None) if isinstance(signal, str) else signal
         if not (isinstance(pair, (tuple, list)) and len(pair) == 2 and pair[0]):

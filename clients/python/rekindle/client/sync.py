@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import time
 import uuid
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -13,7 +12,7 @@ import grpc
 
 from ..app import App
 from ..durations import Duration, seconds
-from ..errors import ClientError, Timeout
+from ..errors import InputMismatch, Timeout
 from ..signatures import Input, MapFunction, RequestOptions, Result, StartOptions, WithInput, WithoutInput
 from ..workflows import Workflow
 from . import apps_pb2 as pb
@@ -81,12 +80,12 @@ class Client:
         delay: Duration | datetime | None = None,
         labels: Mapping[str, object] | None = None,
         signal: tuple[str, Any] | str | None = None,
-        reuse: Literal["finished"] | None = None,
+        reuse: Literal["finished", "existing"] | None = None,
         key: object = None,
         priority: int = 0,
         debounce: Duration | None = None,
     ) -> Handle:
-        """Starts a session, or returns the one that already has this id, running or finished.
+        """Starts a session, or returns the one that already has this id and input, running or finished.
 
         Args:
             app: A name such as "shop.etl", or the workflow's function or the `App`, whose return annotation then decodes
@@ -98,7 +97,8 @@ class Client:
             delay: The session starts after this duration, or at this aware `datetime`.
             labels: For filtering in `list`.
             signal: A pair `(name, payload)` for the new session, or for the unfinished one that has this id.
-            reuse: "finished" deletes a finished session that has this id, and starts a new one.
+            reuse: "finished" deletes a finished session that has this id, and starts a new one. "existing" returns the
+                session that has this id, whatever its input.
             key: Sessions of one key and priority start in order, and keys take turns. Up to 256 bytes.
             priority: Among waiting sessions, a higher one comes first.
             debounce: The session waits until this time has passed without another debounced start with its key or id.
@@ -106,17 +106,22 @@ class Client:
 
         Raises:
             UnknownApp: The app is not deployed, or has no such workflow.
+            InputMismatch: The session with this id has another input; see its `session`.
             SessionEnded: There is a `signal`, and the session with this id has finished.
             QueueFull: Too many sessions are queued; see `retry_after`.
         """
         request = messages.start(app, input, id, sizes, timeout, delay, labels, signal, reuse, key, priority, debounce)
         request.run_registration = self._run_registration
         annotation = messages.result_type(app)
-        reply = _call(Attempts(self._router), "Start", request)
-        if not reply.created and not reply.debounced_id and id is not None and signal is None:
-            # The session has started, so a failure to read it must not fail this call.
-            with contextlib.suppress(ClientError):
-                inputs.warn_if_other(request, _call(Attempts(self._router), "Get", pb.AppGetRequest(id=request.id)))
+        try:
+            reply = _call(Attempts(self._router), "Start", request)
+        except InputMismatch as error:
+            error.session = Handle(self._router, request.id, annotation, False)
+            get = pb.AppGetRequest(id=request.id)
+            if not (inputs.varies(input) and inputs.decodes_to(_call(Attempts(self._router), "Get", get), input)):
+                raise
+            request.reuse_existing = True
+            reply = _call(Attempts(self._router), "Start", request)
         return Handle(self._router, reply.debounced_id or request.id, annotation, reply.created)
 
     def session(self, id: object, app: App | Workflow | None = None) -> Handle:

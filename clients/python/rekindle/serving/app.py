@@ -85,6 +85,7 @@ class App(Declaration):
             options: Those of `serve`, such as `state`, and of `Client.start`, such as `timeout`.
 
         Raises:
+            InputMismatch: That session has another input. Without an `input`, it continues whatever its own is.
             SessionError: The session failed, was cancelled or terminated, timed out, or is paused.
         """
         target = self._target(workflow)
@@ -92,6 +93,8 @@ class App(Declaration):
         with serving._as_run() as client:
             from .run import attending
 
+            if input is None:
+                options.setdefault("reuse", "existing")
             handle = client.start(target, input, id=id, **options)
             try:
                 with attending(client, handle.id):

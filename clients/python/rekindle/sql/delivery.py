@@ -19,9 +19,9 @@ from google.protobuf.message import DecodeError
 from ..client import apps_pb2 as pb
 from ..client import inputs
 from ..errors import (
-    ClientError,
     Forbidden,
     HistoryFull,
+    InputMismatch,
     InvalidRequest,
     LimitExceeded,
     QueueFull,
@@ -44,7 +44,7 @@ _MAX_BACKOFF_MS = 30_000
 _REQUEST_MEMORY_MS = 60_000
 """For so long, the cluster is trusted to recognise the repeat of a request."""
 _CLOCK_SKEW_MS = 60_000
-_REFUSALS = (Forbidden, HistoryFull, InvalidRequest, LimitExceeded, QueueFull, SessionExists, UnknownApp)
+_REFUSALS = (Forbidden, HistoryFull, InputMismatch, InvalidRequest, LimitExceeded, QueueFull, SessionExists, UnknownApp)
 _IN_DOUBT = (
     "an earlier attempt may have started the session, and the cluster can no longer tell; "
     "set the row's `in_doubt_ms` to NULL to start it, or delete the row"
@@ -103,14 +103,7 @@ async def _send(cluster: Cluster, backlog: Backlog, row: Any) -> Changes:
             changes |= _new_request_id(row) if request.reuse_finished else {}
         return changes
     backlog.note(request.app, None)
-    if is_created:
-        return {}
-    if request.reuse_finished:
-        return _dropped(row, "a session with this id has not finished")
-    with contextlib.suppress(ClientError):
-        if session := await cluster.find(request.id):
-            return _compare(row, request, session)
-    return _dropped(row, "a session with this id exists") if is_only_attempt else {}
+    return _dropped(row, "a session with this id has not finished") if request.reuse_finished and not is_created else {}
 
 
 def _request(row: Any) -> pb.AppStartRequest:
@@ -137,16 +130,13 @@ async def _resolve_doubt(cluster: Cluster, row: Any, request: pb.AppStartRequest
     if session is None or not may_be_same_workflow(request.app, session.app):
         return None if age_ms < row.keep_ms else _failure(row, _IN_DOUBT)
     if not request.reuse_finished:
-        return _compare(row, request, session)
+        is_accepted = request.reuse_existing or inputs.is_same(request, session)
+        return {} if is_accepted else _failure(row, "a session with this id has another input")
     is_same = inputs.is_same(request, session)
     if session.started_ms >= row.in_doubt_ms:
         return {} if is_same else _failure(row, _IN_DOUBT)
     may_be_own = is_same and session.started_ms >= row.in_doubt_ms - _CLOCK_SKEW_MS
     return _failure(row, _IN_DOUBT) if may_be_own else None
-
-
-def _compare(row: Any, request: pb.AppStartRequest, session: pb.AppSession) -> Changes:
-    return {} if inputs.is_same(request, session) else _dropped(row, "a session with this id has another input")
 
 
 def _dropped(row: Any, reason: str) -> Changes:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import re
-import warnings
 from collections.abc import Coroutine, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, overload
@@ -17,7 +16,7 @@ from ..app import App
 from ..client import apps_pb2 as pb
 from ..client import inputs, messages
 from ..durations import Duration, milliseconds
-from ..errors import InputMismatchWarning, InvalidRequest, SessionExists, UsageError
+from ..errors import InputMismatch, InvalidRequest, SessionExists, UsageError
 from ..signatures import CallOptions
 from . import database
 from .schema import SEPARATOR, outbox
@@ -40,7 +39,7 @@ class _Options(CallOptions, total=False):
     delay: Duration | datetime | None
     labels: Mapping[str, object] | None
     keep: Duration | None
-    reuse: Literal["finished"] | None
+    reuse: Literal["finished", "existing"] | None
 
 
 @overload
@@ -64,11 +63,11 @@ def start_in(
     key: object = None,
     priority: int = 0,
     keep: Duration | None = None,
-    reuse: Literal["finished"] | None = None,
+    reuse: Literal["finished", "existing"] | None = None,
 ) -> Any:
     """Has a `relay` start a session if the transaction commits, and returns the session's id.
 
-    It does not contact the cluster. Without `reuse`, a further call with the same id does nothing until the row is pruned.
+    It does not contact the cluster. Without `reuse`, a further call with the same id and input does nothing until the row is pruned.
 
     Args:
         transaction: A connection or an ORM session.
@@ -83,9 +82,11 @@ def start_in(
         priority: Among waiting sessions, a higher one comes first.
         keep: The app's `keep`, if the workflow is given by name and that is not the default.
         reuse: "finished" replaces a session with this id, if that has finished when the relay sends the start.
+            "existing" does nothing if the id is in use, whatever the input.
 
     Raises:
         SessionExists: The outbox has a start of another workflow with this id.
+        InputMismatch: It has one with this id and another input.
     """
     request = messages.start(workflow, input, id, sizes, timeout, delay, labels, None, reuse, key, priority, debounce=None)
     _check(request)
@@ -157,12 +158,10 @@ def _compare(request: pb.AppStartRequest, stored: bytes) -> None:
         known = pb.AppStartRequest.FromString(stored)
     if known.id != request.id:
         raise SessionExists(f"the id `{request.id}` has a row in `{outbox.name}` that cannot be read: delete it")
-    text = f"the id `{request.id}` belongs to a start of `{known.app}`; use another id to start `{request.app}`"
     if not may_be_same_workflow(request.app, known.app):
-        raise SessionExists(text)
-    if request.reuse_finished:
-        return
-    if known.app != request.app:
-        warnings.warn(text, InputMismatchWarning, stacklevel=4)
-    else:
-        inputs.warn_if_other(request, pb.AppSession(input=known.input))
+        raise SessionExists(f"the id `{request.id}` belongs to a start of `{known.app}`; use another id to start `{request.app}`")
+    if not (request.reuse_finished or request.reuse_existing or inputs.is_same(request, known)):
+        raise InputMismatch(
+            f"the id `{request.id}` belongs to a start with another input\n"
+            'hint: use another id, or pass `reuse="existing"` to keep that start whatever its input'
+        )

@@ -18,7 +18,6 @@ pub struct Handle {
     pub(super) router: Arc<Router>,
     pub(super) id: String,
     pub(super) created: bool,
-    pub(super) input_differs: bool,
 }
 
 impl Handle {
@@ -30,11 +29,6 @@ impl Handle {
     /// Whether the call that returned this handle created the session.
     pub fn created(&self) -> bool {
         self.created
-    }
-
-    /// Whether the start that returned this handle found a session with another input, and so ignored its own.
-    pub fn input_differs(&self) -> bool {
-        self.input_differs
     }
 
     /// Waits until the session has finished, and returns its result. Limit the wait with `tokio::time::timeout`.

@@ -58,11 +58,10 @@ impl Serving {
         interruption: impl Future<Output = ()>,
     ) -> Result<Payload, Error> {
         start.0.run_registration.clone_from(&self.run_registration);
+        // Without an input, the call continues the session that has the id.
+        start.0.reuse_existing |= *input == Payload::default();
         let session = self.client().start_with(workflow, input, start).await?;
         let id = session.id();
-        if session.input_differs() && *input != Payload::default() {
-            logging::warn(format!("session `{id}` exists, and keeps its own input"));
-        }
         let warning = self.attend(id, false).await.warning;
         if !warning.is_empty() {
             logging::warn(warning);

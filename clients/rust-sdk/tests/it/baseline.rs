@@ -376,7 +376,6 @@ const _: fn(&Handle) = |handle| {
         StartOptions::key => fn(StartOptions, &str) -> StartOptions;
         StartOptions::priority => fn(StartOptions, i32) -> StartOptions;
         StartOptions::debounce => fn(StartOptions, Duration) -> StartOptions;
-        Handle::input_differs => fn(&Handle) -> bool;
         [Rewind::role, Rewind::step] => [fn(Rewind, &str) -> Rewind; 2];
         [Rewind::upgrade, Rewind::force, Rewind::dry_run] => [fn(Rewind) -> Rewind; 3];
     }

@@ -59,6 +59,7 @@ export const MESSAGES = {
     signalPayload: [121, "Payload", "optional"],
     reuseFinished: [122, "bool"],
     requestId: [123, "bytes"],
+    reuseExisting: [124, "bool"],
     traceparent: [150, "string"],
     tracestate: [151, "string"],
     key: [140, "string"],

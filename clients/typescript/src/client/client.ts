@@ -1,10 +1,8 @@
 import { randomBytes, randomUUID } from "node:crypto";
-import { isDeepStrictEqual } from "node:util";
 
 import type { App, Given, Workflow } from "../app.js";
-import { decode, encode } from "../codecs/plain.js";
 import { type Duration, milliseconds } from "../durations.js";
-import { InvalidRequest } from "../errors.js";
+import { InputMismatch, InvalidRequest } from "../errors.js";
 import { traceHeaders } from "../tracing.js";
 import { checkPriority, checkSizes } from "../flow.js";
 import { Handle } from "./handle.js";
@@ -12,6 +10,13 @@ import { sessionInfo, statusNumber, toPayload } from "./messages.js";
 import type { SessionInfo, Status } from "./models.js";
 import { Router } from "./router.js";
 import { resolveSettings } from "./settings.js";
+
+declare module "../errors.js" {
+  interface InputMismatch {
+    /** The session that has the id. */
+    readonly session: Handle;
+  }
+}
 
 const PAGE_SIZE = 200;
 
@@ -49,8 +54,8 @@ export interface StartOptions {
   labels?: Readonly<Record<string, string>>;
   /** A signal for the new session, or for the unfinished one that has the id. */
   signal?: { name: string; payload?: unknown };
-  /** "finished" deletes a finished session that has the id, and starts a new one. */
-  reuse?: "finished";
+  /** "finished" deletes a finished session that has the id, and starts a new one. "existing" returns the session that has the id, whatever its input. */
+  reuse?: "finished" | "existing";
 }
 
 export interface ListOptions {
@@ -87,8 +92,9 @@ export class Client {
   }
 
   /**
-   * Starts a session, or returns the one that already has this id, running or finished. If that has another input, the
-   * handle has `inputDiffers`, and the process emits an `InputMismatchWarning`.
+   * Starts a session, or returns the one that already has this id and input, running or finished.
+   *
+   * @throws InputMismatch if the session with this id has another input.
    */
   async start<Result = unknown, Input = any>(
     app: Workflow<Input, Result> | string,
@@ -98,7 +104,9 @@ export class Client {
     const id = String(options.id ?? randomUUID());
     const { signal, reuse } = options;
     if (signal !== undefined && !signal.name) throw new InvalidRequest("`signal` must be `{ name, payload }`");
-    if (reuse !== undefined && reuse !== "finished") throw new InvalidRequest('`reuse` must be "finished"');
+    if (reuse !== undefined && reuse !== "finished" && reuse !== "existing") {
+      throw new InvalidRequest('`reuse` must be "finished" or "existing"');
+    }
     const trace = traceHeaders();
     const key = String(options.key ?? "");
     if (options.debounce !== undefined && key === "" && options.id === undefined) {
@@ -114,7 +122,8 @@ export class Client {
       sizes: checkSizes(options.sizes, InvalidRequest),
       signal: signal?.name,
       signalPayload: signal && toPayload(signal.payload, "the signal"),
-      reuseFinished: reuse !== undefined,
+      reuseFinished: reuse === "finished",
+      reuseExisting: reuse === "existing",
       requestId: randomBytes(16),
       traceparent: trace?.traceparent,
       tracestate: trace?.tracestate,
@@ -122,20 +131,10 @@ export class Client {
       priority: checkPriority(options.priority, InvalidRequest),
       debounceMs: milliseconds(options.debounce ?? 0),
       runRegistration: this.runRegistration,
+    }).catch((error: unknown) => {
+      throw error instanceof InputMismatch ? Object.assign(error, { session: new Handle(this.#router, id, false) }) : error;
     });
-    if (reply.debouncedId) return new Handle(this.#router, reply.debouncedId, false);
-    const differs = !reply.created && signal === undefined && (await this.#hasOtherInput(id, input));
-    if (differs) {
-      const problem = `session \`${id}\` exists with another input, so this input was ignored; use a new id`;
-      process.emitWarning(problem, "InputMismatchWarning");
-    }
-    return new Handle(this.#router, id, reply.created, differs);
-  }
-
-  async #hasOtherInput(id: string, input: unknown): Promise<boolean> {
-    // The start has succeeded, also if the token may not read the session.
-    const session = await this.session(id).status().catch(() => undefined);
-    return session !== undefined && !isDeepStrictEqual(session.input ?? null, decode(encode(input)) ?? null);
+    return new Handle(this.#router, reply.debouncedId || id, reply.created);
   }
 
   /** Returns the handle of a session without contacting the cluster. The workflow gives its result a type. */

@@ -46,15 +46,12 @@ export class Handle<Result = unknown> {
   readonly id: string;
   /** Whether `start` created the session, and did not find it. */
   readonly created: boolean;
-  /** Whether `start` found a session with another input, and so ignored its own. */
-  readonly inputDiffers: boolean;
   /** Carries the type, and has no value. */
   declare readonly resultType?: Result;
   readonly #router: Router;
 
   /** @internal */
-  constructor(router: Router, id: string, created: boolean, inputDiffers = false) {
-    this.inputDiffers = inputDiffers;
+  constructor(router: Router, id: string, created: boolean) {
     this.#router = router;
     this.id = id;
     this.created = created;

@@ -8,8 +8,9 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
 use rekindle_console::apps::{random_id, timeline, views};
+use rekindle_proto::status::INPUT_MISMATCH;
 use rekindle_proto::v1::{self, AppAction};
-use rekindle_rpc::Client;
+use rekindle_rpc::{Client, ClientError};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -54,6 +55,7 @@ struct StartSignal<'a> {
 #[serde(rename_all = "lowercase")]
 enum Reuse {
     Finished,
+    Existing,
 }
 
 #[derive(Default, Deserialize)]
@@ -106,7 +108,8 @@ pub(super) async fn start(
     let request = v1::AppStartRequest {
         signal,
         signal_payload,
-        reuse_finished: start.reuse.is_some(),
+        reuse_finished: matches!(start.reuse, Some(Reuse::Finished)),
+        reuse_existing: matches!(start.reuse, Some(Reuse::Existing)),
         request_id: request_id(&headers, "start", &id),
         app: app.clone(),
         id: id.clone(),
@@ -123,7 +126,12 @@ pub(super) async fn start(
         ..v1::AppStartRequest::default()
     };
     drop(body);
-    let v1::AppStartReply { created, debounced_id, .. } = client.start_app_session(request).await?;
+    let v1::AppStartReply { created, debounced_id, .. } = match client.start_app_session(request).await {
+        Err(ClientError::Refused { reason, message, .. }) if reason == INPUT_MISMATCH => {
+            return Ok(conflict(&client, &id, &message).await);
+        }
+        reply => reply?,
+    };
     let id = if debounced_id.is_empty() { id } else { debounced_id };
     if wait.wait || wait.wait_ms.is_some() {
         let session = wait.session(&client, &id).await?;
@@ -132,6 +140,19 @@ pub(super) async fn start(
     }
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     Ok((status, Json(json!({"id": id, "app": app, "created": created}))).into_response())
+}
+
+/// The error for a start whose id belongs to a session with another input. It has that session, if the caller may read it.
+async fn conflict(client: &Client, id: &str, message: &str) -> Response {
+    #[derive(Serialize)]
+    struct Conflict<'a> {
+        #[serde(flatten)]
+        error: ApiError,
+        session: Option<views::Session<'a>>,
+    }
+    let session = client.get_app_session(id).await.ok();
+    let error = ApiError::new(StatusCode::CONFLICT, INPUT_MISMATCH, message);
+    (error.status, Json(Conflict { error, session: session.as_ref().map(views::Session::of) })).into_response()
 }
 
 pub(super) async fn show(Caller(client): Caller, Segments(id): Segments<String>) -> Reply {

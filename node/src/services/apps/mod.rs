@@ -39,7 +39,8 @@ use self::revisions::manifest::Coverage;
 use self::revisions::{compatibility, listing, manifest, recovery_table, sizes, upgrades};
 use self::scheduler::placement::Placement;
 use self::sessions::{
-    callbacks, exports, follow, interface, lookup, repairs, resolutions, rewinds, search, signals, snapshots, waiting,
+    callbacks, exports, follow, interface, lookup, repairs, resolutions, rewinds, same_input, search, signal_types,
+    signals, snapshots, waiting,
 };
 use self::workers::{acceptance, candidates, registration, runs, status};
 use super::Answer;
@@ -223,7 +224,7 @@ impl v1::applications_server::Applications for AppsService {
 
     async fn start(&self, request: Request<v1::AppStartRequest>) -> Answer<v1::AppStartReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
-        let (request_id, signal) = signals::for_start(&request)?;
+        let (request_id, signal) = signals::for_start(&request, &caller)?;
         let (id, input) = (SessionId(request.id), convert::payload(request.input));
         self.cluster.check_capacity(&id.0)?;
         let run = Some(&request.run_registration).filter(|registration| !registration.is_empty());
@@ -269,8 +270,13 @@ impl v1::applications_server::Applications for AppsService {
         if let Some(reply) = erasure::intercept_upload(&self.cluster, &start, &input).await? {
             return Ok(Response::new(started(reply)));
         }
+        let compares_input = !request.reuse_existing && start.signal.is_none();
+        signals::check_start(self, &caller, (&start, &input, request_id), request.reuse_existing).await?;
         let commit = |input| self.commit(&caller, request_id, AppCommand::Start(Box::new(Start { input, ..start })));
-        let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;
+        let reply = values::commit_with(&self.cluster, (&id, "the input"), input.clone(), commit).await?;
+        if compares_input && reply == (AppReply::Started { created: false }) {
+            same_input::check(&self.cluster, &caller, &id, &input).await?;
+        }
         if let AppReply::Late { session, signal } = reply {
             signals::confirm(self, caller, (id, session), signal).await?;
         }
@@ -328,6 +334,9 @@ impl v1::applications_server::Applications for AppsService {
         let question = Some(request.question).filter(|number| *number > 0);
         let id = SessionId(request.id);
         erasure::intercept_signal(&self.cluster, &id).await?;
+        let candidate =
+            signal_types::Candidate { role: &request.role, name: &request.label, question, payload: &payload };
+        signal_types::check(&self.cluster, (&id, Some(request_id)), candidate).await?;
         let signal =
             |payload| SignalRequest { id: id.clone(), role: request.role, label: request.label, payload, question };
         let commit = |payload| self.commit(&caller, Some(request_id), AppCommand::Signal(Box::new(signal(payload))));

@@ -8,7 +8,7 @@ use rekindle_console::exit;
 use rekindle_console::terminal::output::shown;
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
-use rekindle_rpc::Client;
+use rekindle_rpc::{Client, ClientError};
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -96,15 +96,25 @@ impl Answers {
                 }
             }
             tokio::select! {
-                Some(question) = asked.recv() => match self.scripted.iter().position(|it| it.answers(&question)) {
-                    Some(at) => send(client, id, &question, self.scripted.remove(at)).await,
-                    None if has_input => open.push(question),
-                    None => self.explain(&question.1),
-                },
+                Some(question) = asked.recv() => {
+                    let mut is_closed = false;
+                    while !is_closed && let Some(at) = self.scripted.iter().position(|it| it.answers(&question)) {
+                        is_closed = send(client, id, &question, self.scripted.remove(at)).await;
+                    }
+                    match (is_closed, has_input) {
+                        (true, _) => {}
+                        (false, true) => open.push(question),
+                        (false, false) => self.explain(&question.1),
+                    }
+                }
                 Some(read) = async { Some(line.as_mut()?.await) } => {
                     line = None;
                     match read.ok().flatten().map(|text| Scripted::typed(&text, &open[0].1)) {
-                        Some(Ok(answer)) => send(client, id, &open.remove(0), answer).await,
+                        Some(Ok(answer)) => {
+                            if send(client, id, &open[0], answer).await {
+                                open.remove(0);
+                            }
+                        }
                         Some(Err(error)) => say(&shown(&error.to_string())),
                         None => {
                             has_input = false;
@@ -143,12 +153,13 @@ fn read_line() -> tokio::sync::oneshot::Receiver<Option<String>> {
     line
 }
 
-async fn send(client: &Client, id: &str, (role, question): &Asked, answer: Scripted) {
+/// Returns false if the answer is invalid, so that the question still needs one.
+async fn send(client: &Client, id: &str, (role, question): &Asked, answer: Scripted) -> bool {
     let (id, role, Scripted { name, payload, .. }) = (id.to_owned(), role.clone(), answer);
     let request = v1::AppSendRequest { id, role, name, payload, question: question.number, ..Default::default() };
-    if let Err(error) = signals::send(client, request).await {
-        say(&format!("the answer did not count: {}", shown(error.to_string().lines().next().unwrap_or_default())));
-    }
+    let Err(error) = signals::send(client, request).await else { return true };
+    say(&format!("the answer did not count: {}", shown(error.to_string().lines().next().unwrap_or_default())));
+    !matches!(error.downcast_ref::<ClientError>(), Some(ClientError::Refused { reason, .. }) if reason == "INVALID")
 }
 
 #[cfg(test)]

@@ -67,7 +67,7 @@ impl Launch {
             reply.created
         };
         if !created && !signals {
-            say(&format!("session {} already exists, and does not take this input", shown(&id)));
+            say(&format!("session {} already exists", shown(&id)));
         }
         Ok((id, created))
     }
@@ -94,7 +94,8 @@ pub(crate) fn run(command: &Session, global: &Global, output: &Output) -> Result
     request.priority = args.priority.unwrap_or(0);
     request.debounce_ms = args.debounce.map_or(0, millis);
     request.labels = args.label.iter().cloned().collect();
-    request.reuse_finished = args.reuse.is_some();
+    request.reuse_finished = args.reuse.as_deref() == Some("finished");
+    request.reuse_existing = args.reuse.as_deref() == Some("existing");
     if let Some((name, payload)) = &args.signal {
         (request.signal, request.signal_payload) = (name.clone(), read_payload("--signal", Some(payload))?);
     }

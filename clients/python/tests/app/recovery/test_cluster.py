@@ -66,8 +66,9 @@ def reaches(handle, status):
 def test_an_id_runs_once_and_its_history_is_kept(client, start, effects):
     handle = start("plain", "hello", id="Order_17.a:b", labels={"shop": "north"})
     assert handle.created and handle.result(TIMEOUT) == "hello"
-    with pytest.warns(rekindle.InputMismatchWarning):
-        again = start("plain", "other", id=handle.id)
+    with pytest.raises(rekindle.InputMismatch) as conflict:
+        start("plain", "other", id=handle.id)
+    again = conflict.value.session
     assert not again.created and again.result(0) == "hello"
     assert effects() == ["hello"]
     info = client.session(handle.id).status()

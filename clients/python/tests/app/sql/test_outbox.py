@@ -93,7 +93,9 @@ def test_a_caller_that_retries_after_the_cluster_has_forgotten_starts_nothing(db
     db.wait(sql.flush(db.engine, client))
     handle.result(TIMEOUT)
     handle.delete()
-    with pytest.warns(rekindle.InputMismatchWarning):
+    start(db, 1, id=handle.id)
+    start(db, 2, id=handle.id, reuse="existing")
+    with pytest.raises(rekindle.InputMismatch):
         start(db, 2, id=handle.id)
     assert (db.wait(sql.flush(db.engine, client)), exists(client, handle.id)) == (0, False)
 
@@ -131,8 +133,7 @@ def test_an_id_of_another_workflow_is_refused(db):
     id = start(db, workflow="shop.fulfil")
     with pytest.raises(rekindle.SessionExists, match="belongs to a start of `shop.fulfil`"):
         start(db, workflow="shop.refund", id=id)
-    with pytest.warns(rekindle.InputMismatchWarning, match="belongs to a start of `shop.fulfil`"):
-        start(db, workflow="shop", id=id)
+    assert start(db, workflow="shop", id=id) == id
 
 
 def test_reuse_replaces_a_finished_session_once(db, client):
@@ -153,17 +154,15 @@ def test_reuse_replaces_a_finished_session_once(db, client):
         assert (db.wait(sql.flush(db.engine, client)), asyncio.run(Cluster(client).find(id)).started_ms) == (0, started)
 
 
-def test_a_start_that_is_dropped_says_so(db, client, caplog):
+def test_a_start_that_meets_another_session_says_so(db, client, caplog):
     waiting, direct = start(db, 1, delay="1h"), client.start("outbox", 1).id
-    start(db, 2, id=waiting, reuse="finished")
+    start(db, 1, id=waiting, reuse="finished")
     start(db, 2, id=direct)
-    assert db.wait(sql.flush(db.engine, client)) == 0
-    assert db.query("SELECT error FROM rekindle_outbox ORDER BY position") == [
-        None,
-        "dropped: a session with this id has not finished",
-        "dropped: a session with this id has another input",
-    ]
-    assert all(f"`{id}` is dropped" in caplog.text for id in (waiting, direct))
+    assert db.wait(sql.flush(db.engine, client)) == 1
+    first, dropped, kept = db.query("SELECT error FROM rekindle_outbox ORDER BY position")
+    assert (first, dropped) == (None, "dropped: a session with this id has not finished")
+    assert "exists with another input" in kept
+    assert f"`{waiting}` is dropped" in caplog.text and f"`{direct}` stays in the outbox" in caplog.text
 
 
 def test_a_damaged_row_holds_back_no_other(db, client):

@@ -56,6 +56,8 @@ export function unpack(payload: Payload): { value: Payload; request?: CallbackRe
 /** Describes an expected value for the `expect` frame. */
 export function describeForm(schema: object | undefined, prompt?: string): string {
   const form = JSON.stringify({ schema, prompt });
+  const binding = JSON.stringify({ schema, prompt, accepts: schema && true });
+  if (Buffer.byteLength(binding) <= FORM_BYTES) return binding;
   if (Buffer.byteLength(form) <= FORM_BYTES) return form;
   throw new UsageError(`\`schema\` and \`prompt\` have at most ${FORM_BYTES} bytes together`);
 }

@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use super::follow::Follower;
 use super::links;
 use super::lookup::{self, Found};
+use super::signal_types::{self, Candidate};
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
@@ -111,6 +112,10 @@ pub(crate) async fn deliver<F: Future<Output = Result<AppReply, RequestError>>>(
             }
             committed => committed.map(|_| v1::AppSignalReply::default()),
         };
+    }
+    if !info.web {
+        let candidate = Candidate { role: "", name: &name, question: None, payload: &payload };
+        signal_types::check(cluster, (&id, Some(request_id)), candidate).await?;
     }
     let committed = commit(request_id, AppCommand::Callback { id, name: name.clone(), payload }).await;
     if committed.is_err() && info.web && describe(&follower.look().await?, &name)?.used {

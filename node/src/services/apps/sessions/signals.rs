@@ -6,8 +6,9 @@ use std::time::Duration;
 use rekindle_proto::convert::{apps as convert, request};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal};
+use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal, Start};
 use rekindle_statemachine::apps::inbox::{Delivery, RequestKey};
+use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::session::Phase;
 use rekindle_statemachine::ids::{Generation, RequestId, SessionId};
 use tokio::time::{Instant, timeout_at};
@@ -15,6 +16,8 @@ use tokio::time::{Instant, timeout_at};
 use super::callbacks::inline;
 use super::follow::Follower;
 use super::lookup::{self, Found};
+use super::same_input;
+use super::signal_types::{self, Candidate};
 use crate::services::apps::{AppsService, erasure, values};
 use crate::services::authorization::Caller;
 
@@ -23,17 +26,45 @@ const MAX_QUERY_WAIT: Duration = Duration::from_mins(1);
 const RETURN_TIMEOUT_MS: u64 = 4_000;
 
 /// Extracts the signal of a start request. With a signal, `reuse` or debouncing, the session id alone
-/// does not make a retry idempotent, so the request id is returned too.
+/// does not make a retry idempotent, so the request id is returned too. The same holds for a caller that may not compare inputs.
 pub(crate) fn for_start(
     start: &v1::AppStartRequest,
+    caller: &Caller,
 ) -> Result<(Option<RequestId>, Option<Box<Delivery>>), RequestError> {
     let mut signal = None;
     if !start.signal.is_empty() {
         let (name, payload) = (start.signal.clone(), inline(start.signal_payload.clone(), "the signal")?);
         signal = Some(Box::new(Delivery { name, payload, ..Delivery::default() }));
     }
-    let needs_id = start.reuse_finished || signal.is_some() || start.debounce_ms > 0;
+    let is_blind = !start.request_id.is_empty() && caller.access()?.hides_values;
+    let needs_id = start.reuse_finished || signal.is_some() || start.debounce_ms > 0 || is_blind;
     Ok((needs_id.then(|| request::request_id(&start.request_id)).transpose()?, signal))
+}
+
+/// Refuses a start before its signal reaches an unfinished session that has another input, or that waits for another type. Without an
+/// input, or with one for the session's successor, the start is meant for whichever session has the id.
+pub(crate) async fn check_start(
+    service: &AppsService,
+    caller: &Caller,
+    (start, input, request): (&Start, &Payload, Option<RequestId>),
+    reuses_existing: bool,
+) -> Result<(), RequestError> {
+    let (Some(signal), cluster) = (&start.signal, &service.cluster) else { return Ok(()) };
+    let reaches_session = {
+        let state = cluster.replica.state();
+        let name = state.apps().resolve_for(&start.app, start.pin.as_deref()).ok().map(|(_, spec)| spec.name());
+        state.apps().find(&start.id).is_some_and(|it| Some(state.apps().spec_of(it).name()) == name)
+            && !request.is_some_and(|request| state.has_accepted(request))
+    };
+    if !reaches_session {
+        return Ok(());
+    }
+    cluster.consensus.leading()?;
+    if !(reuses_existing || start.reuses_finished || input.size() == 0 || input.data == "null") {
+        same_input::check(cluster, caller, &start.id, input).await?;
+    }
+    let candidate = Candidate { role: "", name: &signal.name, question: None, payload: &signal.payload };
+    signal_types::check(cluster, (&start.id, request), candidate).await
 }
 
 /// The deduplication key of a request: the same for each retry, and different for a later session with the same id.
@@ -51,11 +82,17 @@ async fn commit(
     let v1::AppSendRequest { id, role, name, payload, question, .. } = request;
     let (id, question) = (SessionId(id), Some(question).filter(|number| *number > 0));
     erasure::intercept_signal(&service.cluster, &id).await?;
+    let payload = convert::payload(payload);
+    // The role itself rejects a request, and its client waits for that.
+    if key.is_none() {
+        let candidate = Candidate { role: &role, name: &name, question, payload: &payload };
+        signal_types::check(&service.cluster, (&id, request_id), candidate).await?;
+    }
     let commit = |payload| {
         let delivery = Box::new(Delivery { role, name, payload, question, request: key });
         service.commit(caller, request_id, AppCommand::Send { id: id.clone(), delivery })
     };
-    values::commit_with(&service.cluster, (&id, "the signal"), convert::payload(payload), commit).await
+    values::commit_with(&service.cluster, (&id, "the signal"), payload, commit).await
 }
 
 pub(crate) async fn send(

@@ -12,7 +12,7 @@ use crate::apps::model::{Activity, EarlierCopy, Entry, Failures, LogLine, Payloa
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Past {
-    pub(crate) input: Payload,
+    pub input: Payload,
     pub roles: Vec<RoleState>,
     pub rollbacks: Option<PackedRollbacks>,
     /// See [`RevisionSpec::kept_checkpoints`](crate::apps::model::RevisionSpec::kept_checkpoints). Oldest first.
