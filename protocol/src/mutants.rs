@@ -194,6 +194,8 @@ pub enum Mutant {
     ReorderingRollsBack,
     /// Concurrent opaque calls are never reported.
     ShiftIgnored,
+    /// A replay's outputs, published values and replies are not compared.
+    ShownValuesIgnored,
     /// In a repair, a call claims its leftover although an effect before it is no longer made.
     RepairIgnoresDroppedEffects,
     /// In a repair, a call claims its leftover although a claimed effect now comes before it.

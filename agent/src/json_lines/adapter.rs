@@ -418,7 +418,9 @@ impl Adapter {
                 }
             }
             WorkerLine::Abandon { key } => self.saved.steps.abandon(&key),
-            WorkerLine::Output { data } => self.out.frame(FromWorker::Output { content_type: json() }, Some(&data)),
+            WorkerLine::Output { data } => {
+                self.out.frame(FromWorker::Output { content_type: json(), digest: None }, Some(&data))
+            }
             WorkerLine::Publish { data } => {
                 self.out
                     .frame(FromWorker::Stream { step: self.saved.steps.request(), content_type: json() }, Some(&data));

@@ -18,6 +18,10 @@ pub const CANCELLED_MEMO: &str = "cancelled/";
 pub const EXPIRY_MEMO: &str = "expiry";
 /// The key of the memo in which a trial's worker names a recorded value that it cannot compare with its type. It is not stored.
 pub const UNCHECKED_MEMO: &str = "unchecked";
+/// Precedes the number of a signal of the wrong type in the key of a disputed memo. The instance's failure then pauses the session.
+pub const MISTYPED_MEMO: &str = "mistyped/";
+/// The key of the memo with which a role declares that its keys identify its steps, whenever it requests them.
+pub const KEYED_MEMO: &str = "keyed";
 /// The exempt argument of a timer or wait whose digest is its length in milliseconds.
 pub const DURATION_ARGUMENT: &str = "@duration";
 /// The same for a timer that ends at a given time.

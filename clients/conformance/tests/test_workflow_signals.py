@@ -49,6 +49,16 @@ def test_an_entity_replies_once_across_an_eviction(cluster, app):
     assert result(handle) == 7
 
 
+def test_a_signal_of_the_wrong_type_pauses_until_it_is_discarded(cluster, app):
+    handle = cluster.admin.start(f"{app}.counter", signal=("add", "many"))
+    assert "[WRONG_TYPE]" in reaches(handle, "paused").reason
+    handle.resume(accept_changes=True)
+    assert handle.request("add", 2, timeout=TIMEOUT) == 2
+    reaches(handle, "waiting")
+    handle.send("stop")
+    assert result(handle) == 2
+
+
 def test_a_fork_has_its_own_id_and_callbacks_only_past_its_line(cluster, app):
     original = cluster.admin.start(f"{app}.named")
     token = result(original)[2].rpartition("/")[2]

@@ -148,7 +148,7 @@ class Callback(Generic[T]):
     async def wait(self, timeout: Duration | datetime | None = None, *, default: Any = None) -> Any:
         """Returns the body of the POST. After `timeout`, returns `default`, and the URL is invalid until the next wait.
 
-        A body of the wrong type is logged as a warning, and the URL can be used again.
+        A body of the wrong type is refused to its sender, or else pauses the session until an operator discards it.
         """
         if self._has_timed_out and self._may_reopen():
             self._has_timed_out = False
@@ -174,7 +174,7 @@ class Callback(Generic[T]):
                 self._run.link.log("warning", f"a delivery of a callback is refused: `verify` {problem}")
                 _reply(self._run, number, ("", ()), "the delivery failed verification", mistyped=True)
                 return None
-        value = _decode(self._run, "callback", number, content_type, body, self._type)
+        value = _decode(self._run, decoding.Signal("callback", number, has_reply=True), content_type, body, self._type)
         self.request = request
         _reply(self._run, number, ("", ()), None, mistyped=True)
         return number, value
@@ -270,7 +270,7 @@ class Signals:
         """Returns the payload of the next signal of this name, which a client sends with `handle.send`.
 
         Signals may arrive early, and keep their order. A call that is cancelled or times out loses none. A signal of
-        the wrong type is logged as a warning and skipped.
+        the wrong type is refused to its sender, or else pauses the session until an operator discards it.
 
         Args:
             name: 1 to 64 bytes.
@@ -333,7 +333,7 @@ class Signals:
         """
         run = self._enter_signals("publish")
         encoded = _encode(value, "the published value")
-        await run.credit.emit('"type":"publish"', encoded, run.tasks.is_concurrent)
+        await run.credit.emit('"type":"publish"' + plain.digest_field(encoded), encoded, run.tasks.is_concurrent)
 
     def label(self, key: str, value: object) -> Awaitable[None]:
         """Sets a label by which `client.list` and `session list` find the session. Awaiting the call is optional."""
@@ -399,7 +399,8 @@ class Signals:
             header, body = delivery
             try:
                 if judge is None:
-                    return header["number"], _decode(run, label, header["number"], header["content_type"], body, type)
+                    signal = decoding.Signal(label, header["number"], call == "request" and not header.get("unheard"))
+                    return signal.number, _decode(run, signal, header["content_type"], body, type)
                 if accepted := await judge(header["number"], header["content_type"], body):
                     return accepted
             except asyncio.CancelledError:
@@ -425,8 +426,8 @@ def _type_name(annotation: Any) -> str:
     return annotation.__name__ if isinstance(annotation, type) else str(annotation).removeprefix("typing.")
 
 
-def _decode(run: RoleRun, name: str, number: int, content_type: str, body: codecs.Body, type: Any) -> Any:
-    return decoding.decode(run, f"the signal `{name}`", content_type, body, type, decoding.Signal(name, number))
+def _decode(run: RoleRun, signal: decoding.Signal, content_type: str, body: codecs.Body, type: Any) -> Any:
+    return decoding.decode(run, f"the signal `{signal.name}`", content_type, body, type, signal)
 
 
 def _encode_subject(about: Any) -> codecs.Encoded:
@@ -439,7 +440,7 @@ def _encode_subject(about: Any) -> codecs.Encoded:
     return encoded
 
 
-def _encode(value: Any, what: str, encode: Callable[[Any], codecs.Encoded] = codecs.encode) -> codecs.Encoded:
+def _encode(value: Any, what: str, encode: Callable[[Any], codecs.Encoded] = plain.encode_message) -> codecs.Encoded:
     encoded = encode(value)
     if (size := codecs.size(encoded) + len(encoded[0])) > _VALUE_BYTES:
         raise PayloadTooLarge(f"{what} has {size:,} bytes, but the limit is 512 KiB; use `ctx.output` for large values")
@@ -448,4 +449,4 @@ def _encode(value: Any, what: str, encode: Callable[[Any], codecs.Encoded] = cod
 
 def _reply(run: RoleRun, number: int, value: codecs.Encoded, error: str | None, mistyped: bool = False) -> None:
     header = {"type": "reply", "signal": number, "error": error and error[:4000], "content_type": value[0]}
-    run.link.write(json.dumps(header | {"mistyped": mistyped}), value[1])
+    run.link.write(json.dumps(header | {"mistyped": mistyped})[:-1] + plain.digest_field(value) + "}", value[1])

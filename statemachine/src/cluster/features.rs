@@ -148,6 +148,12 @@ pub enum Feature {
     Holds,
     /// A rewind, and the resume of a repair, need an operator's choice for each effect that they repeat and each answer that they reuse.
     ExplicitChoices,
+    /// A replay has to repeat a role's outputs, published values and replies.
+    ShownValues,
+    /// The logical clocks of a session's roles start when it first runs, and not when it joins its queue.
+    ClockFromFirstRun,
+    /// An agent learns which signals are requests, so that a role can pause at a wrong one whose sender waits for no reply.
+    KnownRequests,
 }
 
 impl Feature {
@@ -204,7 +210,11 @@ impl Feature {
             | Feature::GuardedRepairs
             | Feature::Offloading
             | Feature::Transfers => Level(11),
-            Feature::Holds | Feature::ExplicitChoices => Level(12),
+            Feature::Holds
+            | Feature::ExplicitChoices
+            | Feature::ShownValues
+            | Feature::ClockFromFirstRun
+            | Feature::KnownRequests => Level(12),
         }
     }
 }

@@ -1,12 +1,10 @@
-//! The layout of a session's notices between nodes and agents. It dates from before permits and outgoing signals, so grants and receipts follow the
-//! fired timers.
-
-use std::collections::BTreeMap;
+//! The layout of a session's notices between nodes and agents. It dates from before permits and outgoing signals, so grants, receipts and
+//! requests follow the fired timers.
 
 use rekindle_protocol::image::RoleId;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::apps::model::interactions::outgoing_signals::Receipt;
 use crate::apps::model::interactions::permits::Grant;
 use crate::apps::model::{ChildOutcome, FiredTimer, Payload, Status};
 use crate::apps::views::directive::Notices;
@@ -15,6 +13,7 @@ use crate::ids::{EntryTime, SessionId};
 
 const GRANT_KEY: &str = "@permit/";
 const RECEIPTS_KEY: &str = "@receipts";
+const REQUESTS_KEY: &str = "@requests";
 
 fn encode_grant(Grant { role, attempt, number }: &Grant) -> (RoleId, FiredTimer) {
     (*role, FiredTimer { key: format!("{GRANT_KEY}{number}/{attempt}"), time: EntryTime::default(), outcome: None })
@@ -25,26 +24,29 @@ fn decode_grant((role, timer): &(RoleId, FiredTimer)) -> Option<Grant> {
     Some(Grant { role: *role, attempt: attempt.to_owned(), number: number.parse().ok()? })
 }
 
-fn encode_receipts(receipts: &BTreeMap<u64, Receipt>) -> (RoleId, FiredTimer) {
-    let result = Payload { content_type: String::new(), data: bytes::encode(receipts).into() };
+fn encode_attachment(key: &str, value: &impl Serialize) -> (RoleId, FiredTimer) {
+    let result = Payload { content_type: String::new(), data: bytes::encode(value).into() };
     let outcome = ChildOutcome { id: SessionId::default(), status: Status::Completed, reason: String::new(), result };
-    (
-        RoleId(0),
-        FiredTimer { key: RECEIPTS_KEY.to_owned(), time: EntryTime::default(), outcome: Some(Box::new(outcome)) },
-    )
+    (RoleId(0), FiredTimer { key: key.to_owned(), time: EntryTime::default(), outcome: Some(Box::new(outcome)) })
 }
 
-fn decode_receipts((_, timer): &(RoleId, FiredTimer)) -> Option<BTreeMap<u64, Receipt>> {
-    let outcome = timer.outcome.as_ref().filter(|it| timer.key == RECEIPTS_KEY && it.id.0.is_empty())?;
-    bytes::decode(&outcome.result.data).ok()
+/// Removes the last entry if it is the attachment with this key.
+fn take_attachment<T: DeserializeOwned>(key: &str, fired: &mut Vec<(RoleId, FiredTimer)>) -> Option<T> {
+    let (_, timer) = fired.last()?;
+    let outcome = timer.outcome.as_ref().filter(|it| timer.key == key && it.id.0.is_empty())?;
+    let value = bytes::decode(&outcome.result.data).ok()?;
+    fired.pop();
+    Some(value)
 }
 
 impl Serialize for Notices {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Notices { version, stop, cuts_replay, pause, fired, grants, receipts, signals, reshape, layout } = self;
+        let Notices { version, stop, cuts_replay, pause, fired, grants, receipts, signals, requests, reshape, layout } =
+            self;
         let grants: Vec<_> = grants.iter().map(encode_grant).collect();
-        let receipts = (!receipts.is_empty()).then(|| encode_receipts(receipts));
-        let fired: Vec<_> = fired.iter().chain(&grants).chain(&receipts).collect();
+        let receipts = (!receipts.is_empty()).then(|| encode_attachment(RECEIPTS_KEY, receipts));
+        let requests = (!requests.is_empty()).then(|| encode_attachment(REQUESTS_KEY, requests));
+        let fired: Vec<_> = fired.iter().chain(&grants).chain(&receipts).chain(&requests).collect();
         (version, stop, cuts_replay, pause, fired, signals, reshape, layout).serialize(serializer)
     }
 }
@@ -55,10 +57,8 @@ impl<'de> Deserialize<'de> for Notices {
             Deserialize::deserialize(deserializer)?;
         let mut notices =
             Notices { version, stop, cuts_replay, pause, fired, signals, reshape, layout, ..Notices::default() };
-        if let Some(receipts) = notices.fired.last().and_then(decode_receipts) {
-            notices.receipts = receipts;
-            notices.fired.pop();
-        }
+        notices.requests = take_attachment(REQUESTS_KEY, &mut notices.fired).unwrap_or_default();
+        notices.receipts = take_attachment(RECEIPTS_KEY, &mut notices.fired).unwrap_or_default();
         notices.grants = notices.fired.iter().filter_map(decode_grant).collect();
         notices.fired.retain(|entry| decode_grant(entry).is_none());
         Ok(notices)
@@ -67,14 +67,16 @@ impl<'de> Deserialize<'de> for Notices {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::reply::Refusal;
 
     #[test]
-    fn receipts_are_read_back_beside_grants() {
+    fn receipts_and_requests_are_read_back_beside_grants() {
         let grants = vec![Grant { role: RoleId(1), attempt: "a/1".to_owned(), number: 3 }];
         let receipts = BTreeMap::from([(4, Ok(2)), (9, Err(Refusal::QueueFull("full".to_owned())))]);
-        let notices = Notices { grants, receipts, ..Notices::default() };
+        let notices = Notices { grants, receipts, requests: vec![2, 5], ..Notices::default() };
         assert_eq!(bytes::decode::<Notices>(&bytes::encode(&notices)).ok(), Some(notices));
     }
 

@@ -561,8 +561,8 @@ impl Engine {
         let mut notices = Notices { stop: assignment.notices.stop.clone(), ..Notices::default() };
         // The dry run of a repair goes further, over the answers past its line.
         if assignment.is_rehearsal() {
-            let Notices { version, fired, signals, .. } = assignment.notices.clone();
-            notices = Notices { version, fired, signals, ..notices };
+            let Notices { version, fired, signals, requests, .. } = assignment.notices.clone();
+            notices = Notices { version, fired, signals, requests, ..notices };
         }
         let (generation, fired) = (assignment.generation, assignment.notices.fired.clone());
         if !self.host.sessions.contains_key(&generation) {

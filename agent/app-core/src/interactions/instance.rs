@@ -17,6 +17,7 @@ use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, FromWorker, LinkRequest, Res
 use super::claims::rules::Contests;
 use super::matching::Matcher;
 use super::matching::forecasts::Forecast;
+use super::matching::shown_values::{Shown, Value};
 use super::matching::standstill::Standstill;
 use super::matching::swaps::Swaps;
 use super::steps::permits::Limited;
@@ -42,6 +43,7 @@ pub(crate) struct Instance {
     pub(crate) places: Places,
     pub(crate) contests: Contests,
     pub(crate) matcher: Matcher,
+    pub(crate) shown: Shown,
     pub(super) forecast: Forecast,
     pub(super) swaps: Swaps,
     /// The cluster may have timers and waits of earlier instances that this one does not request.
@@ -142,7 +144,7 @@ pub(crate) enum Action {
         /// The line of the app that sends, if the worker has named it.
         place: Option<String>,
     },
-    Output(Payload),
+    Output(Value),
     Stream(Payload),
     Draw(Drawn),
     /// The memo with a reading of a clock. It waits for its turn, because its position decides which checkpoint deletes it.

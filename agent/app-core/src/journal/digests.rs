@@ -1,11 +1,14 @@
-//! The digests by which a replayed message is compared with the recorded one.
+//! The digests by which a replayed message or value is compared with the recorded one.
 
 use std::collections::BTreeMap;
 
-use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::payload::{Payload, is_json};
 
 /// This many bytes at each end of a payload are hashed. The bytes between them get a checksum, which is many times faster.
 const END_BYTES: usize = 32 << 10;
+/// JSON that is nested more deeply is compared as text.
+const MAX_DEPTH: usize = 128;
+const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The digest of a payload. Without `covers_middle`, as at feature level 5, it ignores the middle of a large payload.
 pub(crate) fn digest(payload: &Payload, covers_middle: bool) -> u64 {
@@ -17,6 +20,42 @@ pub(crate) fn digest(payload: &Payload, covers_middle: bool) -> u64 {
         hasher.update(&crc32fast::hash(middle).to_le_bytes());
     }
     u64::from_le_bytes(hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default())
+}
+
+/// A digest of JSON that ignores the order in objects and arrays, because that of a map or a set differs between processes.
+pub(crate) fn unordered(payload: &Payload) -> u64 {
+    if !is_json(&payload.content_type) {
+        return digest(payload, true);
+    }
+    // For each open bracket: the hash of its member's text before it, and the sum of the members that precede that one.
+    let mut open = Vec::new();
+    let (mut member, mut sum) = (0_u64, 0_u64);
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    for &byte in &payload.data {
+        let is_structure = !is_quoted && matches!(byte, b'{' | b'[' | b',' | b']' | b'}');
+        is_quoted ^= byte == b'"' && !is_escaped;
+        is_escaped = is_quoted && byte == b'\\' && !is_escaped;
+        match byte {
+            _ if !is_structure => member = (member.rotate_left(5) ^ u64::from(byte)).wrapping_mul(MULTIPLIER),
+            b',' => sum = sum.wrapping_add(mix(std::mem::take(&mut member))),
+            b'{' | b'[' if open.len() == MAX_DEPTH => return digest(payload, true),
+            b'{' | b'[' => open.push((std::mem::take(&mut member), std::mem::take(&mut sum))),
+            _ => {
+                let content = mix(sum.wrapping_add(mix(member)) ^ u64::from(byte));
+                (member, sum) = open.pop().unwrap_or_default();
+                member = mix(member).wrapping_add(content);
+            }
+        }
+    }
+    member
+}
+
+/// The finaliser of `SplitMix64`. Without it, sums of similar members would collide.
+fn mix(hash: u64) -> u64 {
+    let hash = hash.wrapping_add(MULTIPLIER);
+    let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ (hash >> 31)
 }
 
 /// The digest of a child's app, family sizes and input.
@@ -43,6 +82,32 @@ mod tests {
     fn a_difference_in_the_middle_is_detected() {
         assert!(is_same(&large(1), digest(&large(1), true), digest(&large(1), true)));
         assert!(!is_same(&large(2), digest(&large(2), true), digest(&large(1), true)));
+    }
+
+    #[test]
+    fn only_the_order_in_objects_and_arrays_is_ignored() {
+        let of = |text: &str| unordered(&Payload::json(text));
+        assert_eq!(of(r#"{"a":[1,{"x":2,"y":3}],"b":"\\"}"#), of(r#"{"b":"\\","a":[{"y":3,"x":2},1]}"#));
+        let different = [
+            r#"{"a":1,"b":2}"#,
+            r#"{"a":2,"b":1}"#,
+            r#"{"a":[1],"b":[2]}"#,
+            r#"{"a":[2],"b":[1]}"#,
+            r#""1,2""#,
+            r#""2,1""#,
+            r#"["\",1","2"]"#,
+            r#"["\",2","1"]"#,
+            "[[1,2],[3,4]]",
+            "[[1,3],[2,4]]",
+            "[1,1]",
+            "[2,2]",
+            "[1]",
+            "[]",
+            "{}",
+            "12",
+            "21",
+        ];
+        assert_eq!(std::collections::BTreeSet::from(different.map(of)).len(), different.len());
     }
 
     #[test]

@@ -318,6 +318,10 @@ impl Track {
         })
     }
 
+    pub(crate) fn hidden_rounds(&self) -> usize {
+        self.hidden.len()
+    }
+
     fn ends_with_hidden_round(&self) -> bool {
         self.events.last().is_some_and(|event| hidden_round(event, 0).is_some())
     }

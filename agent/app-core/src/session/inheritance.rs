@@ -4,6 +4,7 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::Output;
+use crate::interactions::matching::shown_values::Shown;
 use crate::interactions::{CallLog, Expected};
 use crate::journal::{Env, Marks, Reporter, Stamp, Track};
 use crate::supervisor::effects::compensation;
@@ -39,6 +40,7 @@ pub(super) fn inherit(slot: &mut Slot, env: &Env, stores: &mut Stores, saved: u6
     (role.lifecycle, role.restart) = (Lifecycle::Running, None);
     role.instance.marks = Some(Box::new(Marks::new(track, saved)));
     role.instance.matcher = role.matcher(track, env, &stores.calls);
+    role.instance.shown = Shown::new(track, &stores.calls);
     stores.reporter.log(track.role, "info", "its worker has outlived the session's previous agent".to_owned(), env);
 }
 

@@ -8,10 +8,13 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::{FromWorker, credit_cost};
 use rekindle_wire::matching::CLOCK_MEMO;
+use serde_json::json;
 
 use super::stopping;
 use crate::interactions::matching::forecasts;
 use crate::interactions::matching::memos;
+use crate::interactions::matching::shown::Comparison;
+use crate::interactions::matching::shown_values::Value;
 use crate::interactions::steps::heartbeats;
 use crate::interactions::stopping::abandonment;
 use crate::interactions::waits::native_timers::{self, DueTimers};
@@ -114,6 +117,9 @@ pub(super) fn accept(
     );
     if instance.matcher.held() > 0 && refers_back {
         requests::settle((track, instance), env, reporter, calls)?;
+    }
+    if role.lifecycle == Lifecycle::Running && instance.cancel != Cancel::Sent {
+        Comparison { track, instance, env, reporter, calls }.precede(&header)?;
     }
     let pending = instance.pending();
     dispatch(role, track, env, reporter, calls, header, data)?;
@@ -267,7 +273,9 @@ fn dispatch(
             requests::send((track.role, instance), env, (to, label, place), (payload(content_type), digest));
             return Ok(());
         }
-        FromWorker::Output { content_type } => Action::Output(logged(payload(content_type), "an output")?),
+        FromWorker::Output { content_type, digest } => {
+            Action::Output(Value { payload: logged(payload(content_type), "an output")?, digest })
+        }
         FromWorker::Stream { content_type, .. } => Action::Stream(streamed(payload(content_type))?),
         FromWorker::Checkpoint { content_type, local: true, .. } => Action::LocalCheckpoint(payload(content_type)),
         FromWorker::Checkpoint { content_type, stopped, .. } => {
@@ -302,8 +310,19 @@ fn accept_request(
             input
         }
         FromWorker::Listen { content_type, .. } => payload(content_type.clone()),
-        FromWorker::Publish { content_type } | FromWorker::Reply { content_type, .. } => {
+        FromWorker::Publish { content_type, digest } => {
+            let value = Value { payload: payload(content_type.clone()), digest: *digest };
+            signals::accept(instance, env, header, value.payload.clone())?;
+            Comparison { track, instance, env, reporter, calls }.publish(value);
+            return Ok(());
+        }
+        FromWorker::Reply { signal, error, mistyped, content_type, digest } => {
             let value = payload(content_type.clone());
+            if !mistyped {
+                let rejection = error.as_ref().map(|text| Payload::json(json!({"rejected": text}).to_string()));
+                let shown = Value { payload: rejection.unwrap_or_else(|| value.clone()), digest: *digest };
+                Comparison { track, instance, env, reporter, calls }.reply(*signal, &shown)?;
+            }
             return signals::accept(instance, env, header, value);
         }
         FromWorker::Withdraw { .. }

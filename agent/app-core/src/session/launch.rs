@@ -8,6 +8,7 @@ use rekindle_wire::frames::{FamilyInfo, LedgerInfo, Restart, ToWorker, Trace, Un
 use rekindle_wire::machine::Machine;
 
 use super::{Output, lineage};
+use crate::interactions::matching::shown_values::Shown;
 use crate::interactions::matching::{Matcher, memos};
 use crate::interactions::waits::native_timers;
 use crate::journal::{Env, Marks, Track};
@@ -120,6 +121,7 @@ pub(super) fn launch(
             None => role.start(track, start, identity.input.data.clone()),
         }
         role.instance.matcher = matcher;
+        role.instance.shown = Shown::new(track, &stores.calls);
         role.instance.needs_sweep = env.rules.ledger
             && effects.is_some_and(|it| it.was_cut || (track.is_nondeterministic() && !it.calls.is_empty()));
         if env.rules.extensions && env.spec.survives_its_home() {

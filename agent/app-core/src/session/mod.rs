@@ -80,6 +80,7 @@ impl Session {
             self.stores.reporter.flush();
         }
         self.stores.permits.notify(&notices);
+        self.stores.inbox.note_requests(notices.requests);
         self.stores.inbox.notify(notices.version, notices.signals, notices.fired);
         self.stores.inbox.receipts = notices.receipts;
         self.env.stop = self.env.stop.take().or(notices.stop);

@@ -6,12 +6,14 @@ use rekindle_statemachine::apps::journal::{Checkpoint, Event, Progress, Record};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::Policy;
+use rekindle_statemachine::apps::rollback::ledger::Dispute;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::{CREDIT_BYTES, ToWorker};
 
 use super::{monitor, review, stopping};
 use crate::channels::{Receiver, receives, request_for};
 use crate::interactions::matching::memos;
+use crate::interactions::matching::shown::Comparison;
 use crate::interactions::stopping::abandonment;
 use crate::interactions::waits::{cancellations, native_timers, prompts, signals, timers};
 use crate::interactions::{Action, Arrival, Cancel, Expected, Instance, StepLog};
@@ -175,6 +177,10 @@ impl Runner<'_> {
     }
 
     fn differ(&mut self, violation: Violation) -> Violation {
+        // The comparison of an output has named its own remedy.
+        if matches!(self.instance.matcher.dispute.as_deref(), Some((Dispute::Memo { .. }, _))) {
+            return violation;
+        }
         self.instance.matcher.differ(violation, self.track.progress.position)
     }
 
@@ -335,8 +341,9 @@ impl Runner<'_> {
                 self.stores.channels.send(self.track, transition, payload, copies, self.env, &mut self.stores.reporter);
                 self.track.pass(Some(event));
             }
-            Some(Action::Output(payload)) => {
-                self.stores.reporter.push_now(Record::Output { role, payload });
+            Some(Action::Output(value)) => {
+                self.comparison().record_output(&value);
+                self.stores.reporter.push_now(Record::Output { role, payload: value.payload });
                 if self.env.spec.has_nondeterministic_role() {
                     self.stores.checkpointer.schedule.note_output(role, self.track.progress.position);
                 }
@@ -458,13 +465,17 @@ impl Runner<'_> {
                 channels.send(self.track, transition, payload.clone(), *copies, self.env, reporter);
                 self.instance.actions.pop_front().is_some()
             }
-            (Event::Output, Some(Action::Output(_))) => {
+            (Event::Output, Some(Action::Output(value))) => {
+                let value = value.clone();
+                self.comparison().repeat_output(&value)?;
                 self.track.progress.outputs += 1;
                 self.instance.actions.pop_front().is_some()
             }
             (Event::Sent { .. } | Event::Output, Some(_)) => return Err(self.divergence(network)),
             (Event::Sent { .. } | Event::Output, _) => false,
-            (Event::Signal(signal), _) => signals::hand_over(self.track, self.instance, &signal),
+            (Event::Signal(signal), _) => {
+                signals::hand_over(self.track, self.instance, &signal, &self.stores.inbox, self.env)
+            }
             (Event::Received { from, more }, _) => self.receiver().repeat(from, more),
             (Event::Taken(taken), _) => {
                 branches::perform(self.track, self.env, &mut self.stores.reporter, &mut self.stores.channels, &taken);
@@ -537,6 +548,11 @@ impl Runner<'_> {
 
     fn divergence(&self, network: &Network) -> Violation {
         monitor::divergence(self.track, self.instance, &self.stores.calls, network)
+    }
+
+    fn comparison(&mut self) -> Comparison<'_> {
+        let Stores { reporter, calls, .. } = &mut *self.stores;
+        Comparison { track: self.track, instance: self.instance, env: self.env, reporter, calls }
     }
 
     fn receiver(&mut self) -> Receiver<'_> {

@@ -1,12 +1,15 @@
 //! Decides what happens when a role crashes or raises an error: it restarts, the protocol takes a failure branch, or the session pauses.
 //! Every recovery begins here.
 
+use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Death, Event, Record, Release, Retry};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Memo, ReplayNote};
+use rekindle_statemachine::apps::timeline::cut;
 use rekindle_wire::frames::{Restart, RestartKind};
+use rekindle_wire::matching::MISTYPED_MEMO;
 
 use super::effects::{compensation, losses};
 use super::role::Setback;
@@ -68,6 +71,18 @@ pub(crate) fn blame_changes(slot: &mut Slot, env: &Env, failure: Failure) -> Fai
 /// Handles a failure. Returns a pause if the session cannot continue.
 pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) -> Option<Release> {
     let role = slot.role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running)?;
+    let may_pause = env.stop.is_none() && !slot.track.was_ended();
+    let is_mistyped =
+        |dispute: &Dispute| matches!(dispute, Dispute::Memo { key, .. } if key.starts_with(MISTYPED_MEMO));
+    let Some(dispute) = role.instance.matcher.dispute.take_if(|it| may_pause && is_mistyped(&it.0)) else {
+        return recover(slot, env, stores, failure);
+    };
+    role.restart_at(NEVER);
+    Some(pause_for_signal(slot.track.role, dispute.0, failure, env, stores))
+}
+
+fn recover(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) -> Option<Release> {
+    let role = slot.role.as_mut()?;
     let (network, track, id, now) = (&env.network, &slot.track, slot.track.role, env.now);
     let (name, is_running) = (network.role_name(id), env.stop.is_none());
     if role.compensation.is_some() {
@@ -168,6 +183,23 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
     }
     stores.reporter.report_failure(id, cause, (stores.channels.is_closed(id), death), env);
     None
+}
+
+/// Pauses the session at a signal that its role cannot decode. No restart or failure branch would give the sender's value its effect.
+fn pause_for_signal(role: RoleId, dispute: Dispute, failure: Failure, env: &Env, stores: &mut Stores) -> Release {
+    let problem = match failure {
+        Failure::Violation(Violation::Divergence { what, .. }) => what,
+        failure => failure.into_message(),
+    };
+    stores.calls.decide(Decision::Replay { role, note: ReplayNote::Dispute(dispute) }, env, &mut stores.reporter);
+    let reason = format!(
+        "[WRONG_TYPE] in role `{}`, {}\nhint: `rekindle session resume {} --accept-changes` discards it, and the role waits for \
+         another; to use it instead, let the code accept it, and resume the session without that flag",
+        env.network.role_name(role),
+        cut(&problem, limits::TEXT_BYTES / 2),
+        env.id_for_shell()
+    );
+    Release::Paused { reason, retry: None }
 }
 
 fn note_branch(cause: &mut String, death: &mut Option<Death>, branch: &str) {

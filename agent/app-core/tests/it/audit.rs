@@ -32,7 +32,8 @@ pub(crate) fn check(cluster: &Cluster, outside: &Outside, name: &str) -> Result<
         other => return Err(format!("{name} is {other:?}: {}", summary.reason)),
     }
     for recovery in &details.recoveries {
-        require(!recovery.cause.contains("was stopped") || recovery.cause.contains(GLITCH), &recovery.cause)?;
+        let is_injected = recovery.cause.contains(GLITCH) || outside.has_changed_offer(&recovery.cause);
+        require(!recovery.cause.contains("was stopped") || is_injected, &recovery.cause)?;
     }
     let (mut messages, mut steps) = (BTreeSet::new(), BTreeSet::new());
     for entry in details.timeline.entries() {

@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 use crate::agent::{Agent, Workers, send_directives};
 use crate::world::{self, Cluster, spec_of};
 
+mod shown;
+
 const SESSION: &str = "job";
 
 /// Workers that only confirm `abort`. The test sends their other frames.

@@ -22,7 +22,7 @@ use crate::agent::{Agent, Workers, send_directives};
 use crate::attached::Fleet;
 use crate::audit;
 use crate::delegates::Delegates;
-use crate::worker::{GLITCH, Instance, LIMIT, Outside};
+use crate::worker::{GLITCH, Instance, LIMIT, Outside, number};
 use crate::world::{self, Cluster};
 
 const SESSIONS: [&str; 3] = ["a", "b", "c"];
@@ -60,6 +60,8 @@ struct World {
     fired: BTreeSet<(Generation, String)>,
     is_replicated: bool,
     has_standby: bool,
+    /// Whether the offer changes.
+    has_drift: bool,
     /// Set if sessions are spread.
     delegates: Option<Delegates>,
     /// Set if the workers are attached.
@@ -103,6 +105,7 @@ impl World {
             fired,
             is_replicated,
             has_standby: spec.has_standby(),
+            has_drift: false,
             delegates,
             fleet: spec.is_attached().then(Fleet::default),
         }
@@ -209,6 +212,11 @@ impl World {
     fn act_as_client(&mut self) {
         let name = SESSIONS[self.random.random_range(0..SESSIONS.len())];
         match self.cluster.get(name) {
+            Some((summary, _))
+                if summary.status == Status::Paused && self.outside.has_changed_offer(&summary.reason) =>
+            {
+                drop(self.cluster.control(name, Action::Cancel));
+            }
             Some((summary, _)) if summary.status == Status::Paused => {
                 // Two injected glitches at the same position legitimately pause a session.
                 let has_diverged = summary.reason.contains("differs") && !summary.reason.contains(GLITCH);
@@ -219,6 +227,9 @@ impl World {
             }
             Some((summary, mut details)) if summary.finished.is_none() => {
                 if let Some(question) = details.roles[2].question.take() {
+                    if let Some(offer) = details.published.values().next() {
+                        self.outside.accepted.insert((name.to_owned(), question.number - 1), number(&offer.data));
+                    }
                     drop(self.cluster.approve(name, question.payload, Some(question.number)));
                 }
             }
@@ -236,6 +247,7 @@ impl World {
     fn fault(&mut self, at: usize) {
         let name = SESSIONS[self.random.random_range(0..SESSIONS.len())];
         let fault = self.random.random_range(0..44);
+        self.outside.offer = self.outside.offer.map(|offer| offer + u64::from(self.has_drift));
         if let Some(delegates) = self.delegates.as_mut().filter(|_| (10..13).contains(&fault)) {
             delegates.lose_agent(&mut self.agents, at);
         }
@@ -281,7 +293,10 @@ fn run(seed: u64, spec: &RevisionSpec) -> Result<Vec<Status>, String> {
 
 /// Returns how each session has ended, and the causes of all recoveries.
 pub(crate) fn simulate(seed: u64, spec: &RevisionSpec) -> Result<(Vec<Status>, Vec<String>), String> {
-    let mut world = World::new(seed, spec);
+    finish(World::new(seed, spec))
+}
+
+fn finish(mut world: World) -> Result<(Vec<Status>, Vec<String>), String> {
     for step in 0..STEPS {
         world.step(step < FAULTY_STEPS);
         if let Some(complaint) = world.outside.complaints.pop() {
@@ -322,6 +337,25 @@ fn limited_steps_run_one_at_a_time_whatever_fails() {
     for seed in seeds(20, 150) {
         run(seed, &spec).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
+}
+
+/// Returns whether a replay was stopped for its offer.
+fn run_with_offers(seed: u64, has_drift: bool) -> Result<bool, String> {
+    let mut world = World::new(seed, &world::spec());
+    (world.outside.offer, world.has_drift) = (Some(0), has_drift);
+    finish(world).map(|(_, causes)| causes.iter().any(|cause| cause.contains("it publishes")))
+}
+
+#[test]
+fn a_role_acts_only_on_the_offer_that_it_has_published() {
+    let run = |seed, has_drift| run_with_offers(seed, has_drift).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    for seed in seeds(20, 200) {
+        assert!(!run(seed, false), "seed {seed}: an offer that never changes has stopped a replay");
+        run(seed, true);
+    }
+    assert!((0..300).any(|seed| run(seed, true)), "no replay was stopped");
+    let is_caught = || (0..300).any(|seed| run_with_offers(seed, true).is_err_and(|it| it.contains("has not seen")));
+    assert!(mutants::with(Mutant::ShownValuesIgnored, is_caught));
 }
 
 #[test]

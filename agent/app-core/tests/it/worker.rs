@@ -38,6 +38,17 @@ pub(crate) struct Outside {
     pub(crate) quotes: u64,
     pub(crate) complaints: Vec<String>,
     pub(crate) has_limit: bool,
+    /// If set, `shop` publishes it before each question. It reads it outside any step, and it may change.
+    pub(crate) offer: Option<u64>,
+    /// The offer that the manager has seen, by session and round.
+    pub(crate) accepted: BTreeMap<(String, u64), u64>,
+}
+
+impl Outside {
+    /// Whether a role was stopped for the offer, after that has changed.
+    pub(crate) fn has_changed_offer(&self, cause: &str) -> bool {
+        self.offer.is_some_and(|offer| offer > 0) && cause.contains("its replay differs: it publishes")
+    }
 }
 
 /// The contents of a checkpoint.
@@ -73,6 +84,8 @@ pub(crate) struct Instance {
     due: Option<bool>,
     cancelled: bool,
     is_limited: bool,
+    /// Its round, and the offer that it has published then.
+    offer: Option<(u64, u64)>,
     pub(crate) gone: bool,
     pub(crate) out: VecDeque<(FromWorker, Bytes)>,
 }
@@ -124,7 +137,11 @@ impl Instance {
                     self.step(Request::Charge, None);
                 }
                 Some(Request::Paid) => {
-                    self.emit(FromWorker::Output { content_type: None }, self.state.amount);
+                    self.emit(FromWorker::Output { content_type: None, digest: None }, self.state.amount);
+                    if let Some(offer) = outside.offer {
+                        self.offer = Some((self.state.round, offer));
+                        self.emit(FromWorker::Publish { content_type: None, digest: None }, offer);
+                    }
                     self.send("manager", "ask");
                     self.receive(Request::Approval);
                 }
@@ -294,6 +311,13 @@ impl Instance {
         let mut value = 0;
         match self.pending.get(&request) {
             Some(Request::Quote) => {
+                if let Some((round, offer)) = self.offer
+                    && outside.accepted.get(&(self.session.clone(), round)).is_some_and(|seen| *seen != offer)
+                {
+                    outside
+                        .complaints
+                        .push(format!("{}: it acts on an offer that the manager has not seen", self.session));
+                }
                 outside.quotes += 2;
                 value = outside.quotes;
             }

@@ -217,6 +217,9 @@ pub enum FromWorker {
     },
     Publish {
         content_type: Option<String>,
+        /// As in `Send`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        digest: Option<u64>,
     },
     Label {
         key: String,
@@ -229,6 +232,9 @@ pub enum FromWorker {
         #[serde(default, skip_serializing_if = "is_default")]
         mistyped: bool,
         content_type: Option<String>,
+        /// As in `Send`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        digest: Option<u64>,
     },
     /// The number of messages that the role has dead-lettered since it started.
     #[serde(rename = "dead_letters")]
@@ -287,6 +293,9 @@ pub enum FromWorker {
     },
     Output {
         content_type: Option<String>,
+        /// As in `Send`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        digest: Option<u64>,
     },
     Stream {
         step: Option<u64>,

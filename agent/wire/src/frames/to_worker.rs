@@ -77,6 +77,9 @@ pub enum ToWorker {
         number: u64,
         content_type: String,
         now: u64,
+        /// Its sender waits for no reply.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        unheard: bool,
     },
     Message {
         request: u64,

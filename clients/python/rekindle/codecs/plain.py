@@ -10,6 +10,7 @@ from datetime import date, datetime, time, timedelta
 from enum import Enum
 from functools import lru_cache, partial
 from typing import Any
+from zlib import crc32
 
 from ..errors import PayloadError, summary
 from . import custom, envelope, zones
@@ -129,6 +130,12 @@ def encode_question(value: Any) -> Encoded:
     """Like `encode_message`, for a payload that is only shown. Its content type is part of the question's identity."""
     content_type, parts = encode_message(value)
     return zones.without_parameter(content_type), parts
+
+
+def digest_field(encoded: Encoded) -> str:
+    """The field of a frame that stands for a varying body in a replay's comparison, with its leading comma."""
+    parts = encoded[1]
+    return f',"digest":{crc32(b"".join(parts.repeatable))}' if type(parts) is VaryingParts else ""
 
 
 def parse(content_type: str, body: Body) -> Any:

@@ -10,7 +10,6 @@ from datetime import datetime
 from functools import partial
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any, TypeVar, overload
-from zlib import crc32
 
 from .. import callbacks, codecs
 from ..allowed import AllowedMessages, describe
@@ -91,8 +90,8 @@ class Messages(Base):
                 "the receiver and the label must be strings, as in `ctx.send(to, label, payload)`, "
                 f"but have the types `{type(to).__name__}` and `{type(label).__name__}`"
             ) from None
-        if type(parts := encoded[1]) is plain.VaryingParts:
-            fields += f',"digest":{crc32(b"".join(parts.repeatable))}'
+        if type(encoded[1]) is plain.VaryingParts:
+            fields += plain.digest_field(encoded)
         if run.progress.replayed_sends:
             run.progress.replayed_sends -= 1
             if place := places.caller():

@@ -6,6 +6,7 @@ import asyncio
 from typing import Any
 
 from .. import codecs
+from ..codecs import plain
 from ..errors import UsageError
 from ..worker.steps import current_attempt
 from ..worker.transport import loops
@@ -20,10 +21,10 @@ class Outputs(Base):
     async def output(self, value: Any) -> None:
         """Emits a value exactly once. Clients see it when no failure can undo it."""
         run = self._enter("output")
-        encoded = codecs.check_size(codecs.encode(value), "the output")
+        encoded = codecs.check_size(plain.encode_message(value), "the output")
         run.progress.note_call()
         run.recorded.outputs -= 1
-        await run.credit.emit('"type":"output"', encoded, run.tasks.is_concurrent)
+        await run.credit.emit('"type":"output"' + plain.digest_field(encoded), encoded, run.tasks.is_concurrent)
 
     async def stream(self, value: Any) -> None:
         """Emits a provisional value at once, also from inside a step.

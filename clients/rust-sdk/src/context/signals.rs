@@ -27,7 +27,7 @@ const REASON_BYTES: usize = 4_000;
 /// A wait for a signal, which [`Context::signal`] prepares.
 ///
 /// Signals may arrive early, and keep their order. Dropping a wait's future loses none. A payload that does not decode is
-/// logged as a warning, and the wait continues.
+/// refused to its sender, or else pauses the session until an operator discards it.
 #[must_use]
 pub struct Signal<'a> {
     context: &'a Context,
@@ -183,25 +183,25 @@ impl Signal<'_> {
 
     /// Returns the payload of the next signal.
     pub async fn receive<T: Decode>(self) -> Result<T, Error> {
-        Ok(self.request().await?.payload)
+        Ok(self.next(false).await?.ok_or_else(ended)?.payload)
     }
 
     /// Returns the payload of the next signal, or `None` after a durable timeout.
     pub async fn receive_within<T: Decode>(self, timeout: Duration) -> Result<Option<T>, Error> {
-        Ok(self.request_within(timeout).await?.map(|request| request.payload))
+        Ok(Signal { timeout: Some(timeout), ..self }.next(false).await?.map(|request| request.payload))
     }
 
     /// Returns the next request, which a client sends with [`Handle::request`](crate::client::Handle::request).
     pub async fn request<T: Decode>(self) -> Result<Request<T>, Error> {
-        self.next().await?.ok_or_else(|| Error::new(ErrorKind::Timeout, "the wait for a signal has ended"))
+        self.next(true).await?.ok_or_else(ended)
     }
 
     /// Returns the next request, or `None` after a durable timeout.
     pub async fn request_within<T: Decode>(self, timeout: Duration) -> Result<Option<Request<T>>, Error> {
-        Signal { timeout: Some(timeout), ..self }.next().await
+        Signal { timeout: Some(timeout), ..self }.next(true).await
     }
 
-    async fn next<T: Decode>(mut self) -> Result<Option<Request<T>>, Error> {
+    async fn next<T: Decode>(mut self, is_request: bool) -> Result<Option<Request<T>>, Error> {
         let (instance, about) = (&*self.context.instance, self.about.take().transpose()?);
         let name = &self.name;
         if !(1..=NAME_BYTES).contains(&name.len()) || name.starts_with('@') || name.chars().any(char::is_control) {
@@ -218,14 +218,17 @@ impl Signal<'_> {
         instance.note_call(&format!("the wait for {what}"), None, (!self.is_callback).then_some(self.location));
         let deadline_ms = self.timeout.map(|timeout| instance.state().now_ms + milliseconds(timeout));
         let type_name = std::any::type_name::<T>().rsplit("::").next().unwrap_or_default().trim_end_matches('>');
-        while let Some((number, payload)) = self.listen(deadline_ms, type_name, about.clone()).await? {
+        while let Some((number, payload, is_unheard)) = self.listen(deadline_ms, type_name, about.clone()).await? {
             let verified = if let Some(web) = self.web { web.unpack(payload) } else { Some(payload) };
             let Some(payload) = verified else {
                 instance.log("warning", "a delivery of a callback failed verification, and is ignored");
                 reject(instance, number, "the delivery failed verification", true);
                 continue;
             };
-            match decodings::decode(instance, Source::Foreign(&format!("{name}/{number}")), &what, &payload) {
+            let id = format!("{name}/{number}");
+            let has_reply = (is_request && !is_unheard) || self.web.is_some();
+            let source = if has_reply { Source::Foreign(&id) } else { Source::Signal(&id, number) };
+            match decodings::decode(instance, source, &what, &payload) {
                 Ok(payload) => {
                     if self.web.is_some() {
                         instance.port.write(ToAgent::Reply { signal: number, error: None, mistyped: true });
@@ -396,6 +399,10 @@ impl<T> Drop for Callback<T> {
             state.closed_callbacks.push(std::mem::take(&mut self.address.token));
         }
     }
+}
+
+fn ended() -> Error {
+    Error::new(ErrorKind::Timeout, "the wait for a signal has ended")
 }
 
 fn reject(instance: &Instance, signal: u64, reason: &str, mistyped: bool) {

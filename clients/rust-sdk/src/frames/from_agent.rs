@@ -43,6 +43,9 @@ pub(crate) enum FromAgent {
     Signal {
         request: u64,
         number: u64,
+        /// Its sender waits for no reply.
+        #[serde(default)]
+        unheard: bool,
     },
     Due {
         #[serde(default)]

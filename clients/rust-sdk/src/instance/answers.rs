@@ -49,7 +49,9 @@ impl Instance {
                 state.steps.forecast =
                     state.memos.get(RACED).is_none().then(|| Forecast::new(after, steps, payload.data));
             }
-            FromAgent::Signal { request, number } => state.inbox.deliver(&self.port, request, Some((number, payload))),
+            FromAgent::Signal { request, number, unheard } => {
+                state.inbox.deliver(&self.port, request, Some((number, payload, unheard)));
+            }
             FromAgent::Fired { request } if state.inbox.has(request) => state.inbox.deliver(&self.port, request, None),
             FromAgent::Fired { request } => match state.timers.remove(&request) {
                 Some(timer) => _ = timer.fired.send(()),

@@ -10,8 +10,8 @@ use super::stop::is_in_cleanup;
 use crate::frames::{Port, ToAgent};
 use crate::payload::Payload;
 
-/// A signal's number and payload.
-pub(crate) type Received = (u64, Payload);
+/// A signal's number and payload, and whether its sender waits for no reply.
+pub(crate) type Received = (u64, Payload, bool);
 
 struct Wait {
     key: String,
@@ -58,7 +58,7 @@ impl Inbox {
 
     /// Tells the agent which signals no call has taken.
     pub(crate) fn report_unread(&self, port: &Port) {
-        for (_, (signal, _)) in &self.unclaimed {
+        for (_, (signal, ..)) in &self.unclaimed {
             port.write(ToAgent::Unread { signal: *signal });
         }
     }
@@ -124,7 +124,7 @@ impl Inbox {
             drop(answer.send(Some(received)));
             port.write(ToAgent::Withdraw { key });
         } else {
-            let at = self.unclaimed.partition_point(|(_, (number, _))| *number < received.0);
+            let at = self.unclaimed.partition_point(|(_, (number, ..))| *number < received.0);
             self.unclaimed.insert(at, (name, received));
         }
     }

@@ -160,7 +160,9 @@ impl World {
             Some((at, session.id.clone(), (!is_plain).then_some(wait.number)))
         })?;
         let (name, payload) = self.answers.remove(at);
-        let delivery = Box::new(Delivery { name, payload, question, ..Delivery::default() });
+        // A test scripts requests like signals, so the role's call decides which it is.
+        let request = Some(u128::from(self.entries).to_le_bytes());
+        let delivery = Box::new(Delivery { name, payload, question, request, ..Delivery::default() });
         Some(AppCommand::Send { id, delivery })
     }
 

@@ -105,7 +105,7 @@ export class AppSession {
       this.#notice.draw(),
       html("div", {}, why, labelLinks(session.labels)),
       html("div", {}, orphans(session, perform)),
-      html("div", {}, signals(session, perform, this.#schemas?.types ?? {}, this.#log.last()?.text ?? "")),
+      html("div", {}, signals(session, perform, this.#schemas?.types ?? {})),
       html("div", {}, history),
       html("div", { class: "halves" }, section("Input", input), section("Published", published.length > 0 && published), section("Result", result)),
       html("div", {}, modelCalls(this.#timeline)),
@@ -151,7 +151,7 @@ function about(session) {
  * @param {Session} session
  * @param {Perform} perform
  */
-function actions({ id, status, finished_ms, outdated, orphaned_step_count }, perform) {
+function actions({ id, status, reason, finished_ms, outdated, orphaned_step_count }, perform) {
   if (!may("operate")) return undefined;
   const action = (/** @type {string} */ name, /** @type {string} */ question = "") =>
     button(name, async () => {
@@ -167,11 +167,18 @@ function actions({ id, status, finished_ms, outdated, orphaned_step_count }, per
         return `${name} requested.`;
       });
     });
+  const discard = button("Discard signal", async () => {
+    if (!(await sure(`Discard the signal of the wrong type, and resume ${id}?`, "Discard the signal"))) return;
+    await perform(async () => {
+      await call(["v1", "sessions", id, "resume"], { method: "POST", body: JSON.stringify({ accept_changes: true }) });
+      return "Resume requested.";
+    });
+  });
   const warning = orphaned_step_count > 0 ? " Its orphaned steps are not resolved, and their record is deleted too." : "";
   const buttons = finished_ms !== null
     ? [action("Delete", `Delete ${id} with its result and outputs? Its id can then run again. Its child sessions and forks are not deleted.${warning}`)]
     : [
-        status === "paused" ? [action("Resume"), outdated && action("Upgrade", `Move ${id} to the latest revision of its app?`)] : action("Pause"),
+        status === "paused" ? [action("Resume"), reason.startsWith("[WRONG_TYPE]") && discard, outdated && action("Upgrade", `Move ${id} to the latest revision of its app?`)] : action("Pause"),
         action("Cancel", `Cancel ${id}? Its roles clean up, and compensations run.`),
         action("Terminate", `Stop ${id} at once, without cleanup or compensations?`),
       ];

@@ -18,8 +18,6 @@ const QUESTIONS = 10;
 const BUTTONS = 6;
 /** The names of types that accept an empty answer. */
 const OPTIONAL = /^(|Any|object|Value|\(\))$|None|Option/;
-/** The code of the log line for an ignored signal. The first name in backticks is the signal's. */
-const WRONG_TYPE = /^\[WRONG_TYPE\][^`]*`([^`]*)`/;
 /** The schema of an answer without a payload. */
 const NOTHING = { type: "null" };
 
@@ -27,9 +25,8 @@ const NOTHING = { type: "null" };
  * @param {Session} session
  * @param {Perform} perform
  * @param {Record<string, Schema>} types Those of the app's protocols.
- * @param {string} lastLine Of the session's log.
  */
-export function signals({ id, roles, questions, finished_ms }, perform, types, lastLine) {
+export function signals({ id, roles, questions, finished_ms }, perform, types) {
   const external = roles.filter((role) => role.external).map(({ name }) => [name]);
   if (finished_ms !== null || (external.length === 0 && questions.length === 0)) return undefined;
   // The id makes a new question a new form, so that text typed for the previous one cannot answer it.
@@ -42,7 +39,6 @@ export function signals({ id, roles, questions, finished_ms }, perform, types, l
       question.payload !== null && payload(question.payload, question.payload_content_type),
       question.expires_ms !== null && note(`Expires in ${lasting(Math.max(0, question.expires_ms - Date.now()))}.`),
       may("operate") && answers(id, perform, question, types),
-      WRONG_TYPE.exec(lastLine)?.[1] === question.label && html("p", { class: "failure" }, lastLine),
     ),
   );
   const unasked = [

@@ -56,12 +56,14 @@ pub(crate) struct Counters {
     recoveries: usize,
     last_recovery: Option<EntryTime>,
     discrepancies: u64,
+    queued: EntryTime,
 }
 
 impl Counters {
     pub(crate) fn of(session: &SessionHead) -> Self {
         Counters {
             epoch: session.placement.epoch,
+            queued: session.lifecycle.not_before,
             recoveries: recoveries_of(session).len(),
             last_recovery: recoveries_of(session).last().map(|it| it.time),
             discrepancies: discrepancies(session),
@@ -77,7 +79,7 @@ impl Counters {
         effects: &mut Vec<AppEffect>,
     ) -> usize {
         if self.epoch.0 == 0 && session.placement.epoch.0 > 0 {
-            emit(effects, app, Measurement::Dequeued { wait_ms: now.0.saturating_sub(session.lifecycle.not_before.0) });
+            emit(effects, app, Measurement::Dequeued { wait_ms: now.0.saturating_sub(self.queued.0) });
         }
         let orphans = discrepancies(session).saturating_sub(self.discrepancies);
         if orphans > 0 {

@@ -341,6 +341,8 @@ pub struct Notices {
     pub receipts: BTreeMap<u64, Receipt>,
     /// The agent keeps the signals that it has been sent, so a notification may omit them.
     pub signals: Vec<Signal>,
+    /// The numbers of the signals whose senders get a reply, with the same omission.
+    pub requests: Vec<u64>,
     pub reshape: Option<Box<Reshape>>,
     pub layout: Option<Box<Layout>>,
 }
@@ -354,6 +356,8 @@ impl From<&AppSession> for Notices {
 impl Notices {
     /// For an agent that has the signals up to the number `sent`.
     pub fn after_signal(session: &AppSession, sent: u64) -> Self {
+        let inbox = session.signals.inbox().filter(|_| session.placement.rules().known_requests);
+        let requests = inbox.into_iter().flat_map(|inbox| &inbox.exchanges).map(|exchange| exchange.signal);
         Notices {
             version: session.version,
             stop: session.lifecycle.stop.as_ref().map(|stop| stop.reason.clone()),
@@ -367,6 +371,7 @@ impl Notices {
                 .map(|posts| posts.awaited(session.placement.epoch))
                 .unwrap_or_default(),
             signals: session.signals.buffered.iter().filter(|signal| signal.number > sent).cloned().collect(),
+            requests: requests.filter(|number| *number > sent).collect(),
             reshape: session.reshape.clone(),
             layout: session.placement.layout.clone(),
         }

@@ -134,7 +134,7 @@ impl CallLog {
             }
             Change::Call { call: Call { form: Form::Full, .. }, .. }
             | Change::Ledger(
-                Decision::Replay { note: ReplayNote::Memo { .. }, .. }
+                Decision::Replay { note: ReplayNote::Memo { .. } | ReplayNote::Replace { .. }, .. }
                 | Decision::Assess { note: DoubtNote::Call { .. }, .. }
                 | Decision::Draw { .. }
                 | Decision::Receipt { .. }

@@ -233,11 +233,12 @@ pub(super) fn dispute(changes: &[Change]) -> Option<(String, Dispute)> {
 }
 
 /// The part of a call's arguments that has the difference at `start`.
-fn window(shown: &str, start: usize) -> String {
+pub(super) fn window(shown: &str, start: usize) -> String {
     if shown.len() <= COMPARED_BYTES || start < COMPARED_BYTES / 2 {
         return excerpt(shown, COMPARED_BYTES);
     }
-    format!("(…{}", excerpt(&shown[shown.floor_char_boundary(start - COMPARED_BYTES / 4)..], COMPARED_BYTES))
+    let bracket = if shown.starts_with('(') { "(" } else { "" };
+    format!("{bracket}…{}", excerpt(&shown[shown.floor_char_boundary(start - COMPARED_BYTES / 4)..], COMPARED_BYTES))
 }
 
 fn deadline(signature: &Signature) -> String {

@@ -15,6 +15,7 @@ use rekindle_wire::matching::{CLOCK_MEMO, CODE_MEMO, EXPIRY_MEMO, MatchingInfo, 
 
 use super::matcher::Matcher;
 use super::request::split_key;
+use super::shown;
 use crate::interactions::ledger::call_log::CallLog;
 use crate::journal::{Env, Reporter, Track, Violation, digest};
 
@@ -56,8 +57,8 @@ pub(crate) fn accept(
     } else if disputed {
         matcher.dispute = Some(Box::new((Dispute::Memo { key, value }, track.progress.position)));
     } else if !memos.is_some_and(|it| it.contains_key(&key)) {
-        let similar =
-            memos.into_iter().flat_map(SmallMap::pairs).filter(|(_, memo)| memo.position.is_none() == lasting);
+        let own = memos.into_iter().flat_map(SmallMap::pairs).filter(|(key, _)| !shown::is_own(key));
+        let similar = own.filter(|(_, memo)| memo.position.is_none() == lasting);
         if similar.map(|(key, memo)| ENTRY_BYTES + key.len() + memo.value.len()).sum::<usize>() > MAX_TOTAL_BYTES {
             let text = format!("its patches and other lasting memos exceed {MAX_TOTAL_BYTES} bytes");
             return if lasting { Err(Violation::Frame(text)) } else { Ok(()) };
@@ -99,6 +100,7 @@ pub(crate) fn info(
     let outputs = track.numbered_from(track.progress.position).filter(|(_, event)| **event == Event::Output).count();
     let recorded = Recorded { outputs, keys: keys.collect(), ..messages };
     let memos = calls.state.replays_of(track.role).into_iter().flat_map(|it| it.memos.pairs());
+    let memos = memos.filter(|(key, _)| !shown::is_own(key));
     let answers = env.network.patches.iter();
     let answers =
         answers.map(|(name, is_on)| (format!("{PATCH_MEMO}{name}"), if *is_on { ALWAYS } else { NEVER }.to_owned()));

@@ -17,6 +17,8 @@ pub(crate) mod open_waits;
 mod records;
 pub(crate) mod remedies;
 mod request;
+pub(crate) mod shown;
+pub(crate) mod shown_values;
 pub(crate) mod skip_check;
 mod skips;
 pub(crate) mod standstill;

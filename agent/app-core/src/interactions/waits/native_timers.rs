@@ -65,6 +65,7 @@ pub(crate) fn answer(track: &mut Track, instance: &mut Instance, reporter: &mut 
         || track.was_ended()
         || track.is_retired()
     {
+        instance.shown.has_unrecorded_timer |= is_full;
         Firing::Unrecorded
     } else {
         reporter.record(track, Event::Elapsed(Box::new(Elapsed { timers: timers.clone() })));

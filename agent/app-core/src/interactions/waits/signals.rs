@@ -2,7 +2,7 @@
 //!
 //! A wait for a signal is a timer that a signal can end first. The times in the log settle that race.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
@@ -35,6 +35,8 @@ pub(crate) struct Inbox {
     pub(crate) receipts: BTreeMap<u64, Receipt>,
     /// The number of the last signal that the session has seen.
     last_signal: u64,
+    /// The numbers of the latest signals whose senders get a reply.
+    requests: BTreeSet<u64>,
 }
 
 impl Inbox {
@@ -45,6 +47,13 @@ impl Inbox {
         self.last_signal = newest.max(self.last_signal);
         self.fired = fired.into();
         self.fired.make_contiguous().sort_by_key(|(_, timer)| timer.time);
+    }
+
+    pub(crate) fn note_requests(&mut self, numbers: Vec<u64>) {
+        self.requests.extend(numbers);
+        while self.requests.len() > limits::SIGNALS + limits::REPLIES {
+            self.requests.pop_first();
+        }
     }
 
     /// Counts journaled signals as seen. A rollback returns them to the buffer, here and on the leader, whose notices then list them.
@@ -101,7 +110,7 @@ impl Inbox {
                 return false;
             }
             let signal = self.signals.remove(at);
-            hand_over(track, instance, &signal);
+            hand_over(track, instance, &signal, self, env);
             Event::Signal(Box::new(signal))
         };
         reporter.record(track, event);
@@ -270,11 +279,12 @@ fn oldest_wait(instance: &Instance, matches: impl Fn(&Listener) -> bool) -> Opti
 }
 
 /// Delivers a signal to the oldest wait that matches it. Returns whether there is one.
-pub(crate) fn hand_over(track: &mut Track, instance: &mut Instance, signal: &Signal) -> bool {
+pub(crate) fn hand_over(track: &mut Track, instance: &mut Instance, signal: &Signal, inbox: &Inbox, env: &Env) -> bool {
     let Some(at) = oldest_wait(instance, |it| it.has_received(signal)) else { return false };
     let (request, now) = (instance.sleeps.remove(at).request, track.advance_clock(signal.time));
     let Payload { content_type, data } = signal.payload.clone();
-    let header = ToWorker::Signal { request, number: signal.number, content_type, now };
+    let unheard = env.rules.known_requests && !inbox.requests.contains(&signal.number);
+    let header = ToWorker::Signal { request, number: signal.number, content_type, now, unheard };
     instance.outbox.write_after(Ticket::default(), header, data);
     true
 }

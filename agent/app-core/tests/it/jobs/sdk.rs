@@ -92,7 +92,7 @@ impl Ctx {
     }
 
     pub(super) fn output(&self, value: impl Into<Value>) {
-        self.emit(FromWorker::Output { content_type: content_type() }, &value.into());
+        self.emit(FromWorker::Output { content_type: content_type(), digest: None }, &value.into());
     }
 
     pub(super) fn checkpoint(&self, state: impl Into<Value>) {

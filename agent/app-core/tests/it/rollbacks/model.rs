@@ -227,7 +227,7 @@ impl Instance {
                 2 if effect == 3 => {
                     waits = false;
                     life.outputs.push(hash);
-                    self.emit(FromWorker::Output { content_type: content_type() }, encode(&hash));
+                    self.emit(FromWorker::Output { content_type: content_type(), digest: None }, encode(&hash));
                 }
                 0 => waits = self.communicate(spec, &mut life),
                 _ => waits = false,

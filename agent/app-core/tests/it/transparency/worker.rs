@@ -449,7 +449,7 @@ impl Instance {
             match action.kind {
                 Kind::Publish => {
                     self.life.published = Some(action.argument());
-                    self.emit(FromWorker::Publish { content_type: None }, &action.argument());
+                    self.emit(FromWorker::Publish { content_type: None, digest: None }, &action.argument());
                 }
                 Kind::Callback => {
                     let key = format!(

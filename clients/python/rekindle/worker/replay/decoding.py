@@ -31,6 +31,8 @@ INPUT = "the input"
 
 _PREFIX = "read/"
 _COMPLETE = "read"
+_MISTYPED = "mistyped/"
+"""A dispute with such a key pauses the session at once."""
 _DECLARED = "input/fields"
 """In the trial of a session that has not run: the fields of the type for which its input was sent."""
 _UNKNOWN = "?"
@@ -48,6 +50,8 @@ class Signal(NamedTuple):
 
     name: str
     number: int
+    has_reply: bool
+    """Its sender learns of a refusal."""
 
 
 def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: Any, signal: Signal | None = None) -> Any:
@@ -62,7 +66,8 @@ def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: A
         if annotation is not None:
             value = annotated.convert_payload(document, annotation, content_type, body)
     except PayloadError as error:
-        refuse(run, what, body, error, _must_decode(run, what, signal), identity)
+        is_discarded = signal is not None and not signal.has_reply and _hold(run, what, signal, body, error)
+        refuse(run, what, body, error, not is_discarded and _must_decode(run, what, signal), identity)
         raise
     if signal is not None and _was_decoded(run, what) and run.memos.get(_refusal_key(what, body, identity)) is not None:
         raise PayloadError("it did not fit the type that the role expected when it arrived")
@@ -154,6 +159,22 @@ def stop(run: RoleRun, what: str, error: PayloadError) -> NoReturn:
         run.memos.dispute(error.key)
     place = places.caller() if run.is_on_loop() and asyncio.current_task() else None
     run.link.stop_replay(printable(f"{place + ': ' if place else ''}{what} no longer decodes as it did: {error}"))
+
+
+def _hold(run: RoleRun, what: str, signal: Signal, body: Body, error: PayloadError) -> bool:
+    """Pauses the session at a signal that has never decoded. Returns whether it is discarded instead."""
+    key = f"{_MISTYPED}{signal.number}"
+    if not run.memos.is_supported or run.memos.get(_refusal_key(what, body, str(signal.number))) is not None:
+        return False
+    if run.memos.get(key) is not None:
+        return True
+    if run.memos.get(f"{key}/held") is None and _was_decoded(run, what):
+        return False
+    if run.start.get("stopping"):
+        return True
+    run.memos.put(f"{key}/held", "", lasting=True)
+    run.memos.dispute(key)
+    run.link.stop_replay(printable(f"{what} has the wrong type: {error}"))
 
 
 def _numbers_key(cls: type[Enum]) -> str:

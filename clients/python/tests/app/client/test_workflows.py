@@ -12,6 +12,7 @@ import pytest
 from helpers import APPS
 
 import rekindle
+from rekindle.codecs.plain import JsonText
 from rekindle.loader import load
 from rekindle.testing import Deadlock, Send, run, simulate
 from tools.cluster import TIMEOUT, Dev, cli, until
@@ -62,9 +63,9 @@ def test_a_signal_times_out_and_a_late_one_does_not_count():
     assert (report.result, report.elapsed.days) == (store.Total(0), 1)
 
 
-def test_a_wrong_type_does_not_extend_the_timeout():
-    report = simulate(store.etl, "abc", signals=[Send("approve", "yes", after="23h")], crash="everywhere")
-    assert (report.result, report.elapsed.total_seconds()) == (store.Total(0), 24 * 3600)
+def test_a_signal_of_the_wrong_type_pauses_a_test():
+    with pytest.raises(rekindle.SessionPaused, match="the signal `approve` has the wrong type"):
+        run(store.etl, "abc", signals=[Send("approve", "yes", after="23h")])
 
 
 def test_an_entity_replies_and_checkpoints_between_cancelled_waits():
@@ -114,7 +115,7 @@ def test_a_diagnostic_points_into_the_python_file(tmp_path):
 
 
 def test_run_answers_from_flags_and_from_standard_input():
-    flags = ["--workflow", "refunds", "--input", "[1, 2, 3]", "--signal", "approve=true"]
+    flags = ["--workflow", "refunds", "--input", "[1, 2, 3]", "--signal", "approve=7", "--signal", "approve=true"]
     assert json.loads(cli("run", FILE, *flags, stdin="maybe\nno\ny\n").stdout) == [1, 3]
 
 
@@ -124,10 +125,10 @@ def test_progress_signals_and_labels(cluster, client):
     until(lambda: handle.status() == "waiting")
     assert cluster.cli("session", "query", "etl-1").stdout == '{"rows":8}\n'
     assert [it.id for it in client.list(store.etl, labels={"source": "rows.csv"})] == ["etl-1"]
-    handle.send("approve", "yes")
+    with pytest.raises(rekindle.InvalidRequest, match="`approve` has the wrong type"):
+        handle.send("approve", "yes")
     handle.send("approve", True)
     assert handle.result(TIMEOUT) == store.Total(8)
-    assert any("`approve` has the wrong type" in line.text for line in handle.logs())
     assert (handle.query(), handle.status().workflow) == ({"rows": 8}, "etl")
     assert not list(client.list("store.where", labels={"source": "rows.csv"}))
 
@@ -144,6 +145,49 @@ def test_an_unknown_workflow_lists_the_known_ones(client):
     client.start(store.where, id="taken").result(TIMEOUT)
     with pytest.raises(rekindle.SessionExists):
         client.start(store.parent, id="taken")
+
+
+def test_a_known_id_with_another_input_is_a_conflict(cluster, client):
+    def start(text, **options):
+        return client.start(store.etl, JsonText(text), id="known", **options)
+
+    assert start('{"a": [1, 0.5, "\\u00e9"], "b": 12345678901234567890123}', delay="1h").created
+    assert not start('{"b":12345678901234567890123,"a":[1.0,5e-1,"é"]}').created
+    for other in ('{"a":[1,0.5,"é"],"b":12345678901234567890124}', '{"a":[0.5,1,"é"],"b":12345678901234567890123}', "null"):
+        with pytest.raises(rekindle.InputMismatch, match="exists with another input") as conflict:
+            start(other)
+        assert conflict.value.session.status().status == "delayed"
+        assert not start(other, reuse="existing").created
+    with pytest.raises(rekindle.InputMismatch):
+        start("5", signal=("approve", True))
+    assert not any(entry["kind"] == "signal" for entry in cluster.json("session", "timeline", "known")["entries"])
+    assert not client.start(store.etl, id="known", signal=("approve", True)).created
+
+    async def start_async():
+        async with rekindle.AsyncClient(cluster.endpoints, secret_file=cluster.secret) as other:
+            with pytest.raises(rekindle.InputMismatch) as conflict:
+                await other.start(store.etl, "5", id="known")
+            return (await conflict.value.session.status()).id
+
+    assert asyncio.run(start_async()) == "known"
+    command = ["session", "start", "--app", "store.etl", "--session", "known", "--input", "5"]
+    assert "exists with another input" in cluster.run(*command).stderr
+    cluster.cli(*command, "--reuse", "existing")
+    url, token = f"{cluster.web}/api/v1/apps/store.etl/sessions", f"Bearer {cluster.secret.read_text()}"
+    status, error = http(url, {"id": "known", "input": 5}, Authorization=token)
+    assert (status, error["code"], error["session"]["id"]) == (409, "INPUT_MISMATCH", "known")
+    assert http(url, {"id": "known", "input": 5, "reuse": "existing"}, Authorization=token)[0] == 200
+    client.session("known").terminate()
+
+
+def test_a_token_without_values_cannot_test_guesses_of_an_input(cluster, client, tmp_path):
+    cluster.cli("cluster", "token", "create", "blind", tmp_path / "token", "--permission", "operate", "--no-values")
+    with cluster.client(token_file=tmp_path / "token") as blind:
+        assert blind.start(store.etl, "secret.csv", id="guessed", delay="1h").created
+        for guess in ("secret.csv", "other.csv"):
+            with pytest.raises(rekindle.InputMismatch, match="may not compare"):
+                blind.start(store.etl, guess, id="guessed")
+    client.session("guessed").terminate()
 
 
 def test_a_double_click_does_not_approve_the_next_refund(cluster, client):

@@ -8,6 +8,14 @@ from helpers.releases import edit, release
 from tools.cluster import until
 
 
+def waits_for_go(handle):
+    """Discards the signals of the wrong type on the way."""
+    status = handle.status()
+    if status.status == "paused" and status.reason.startswith("[WRONG_TYPE]"):
+        handle.resume(accept_changes=True)
+    return any(question.label == "go" for question in status.questions)
+
+
 @pytest.fixture
 def roll_out(cluster, client, monkeypatch, tmp_path):
     """Returns a function that runs `job` until it waits for `go`, replaces its code, and sends `go`.
@@ -24,7 +32,7 @@ def roll_out(cluster, client, monkeypatch, tmp_path):
                 handle = client.start(module.app.name + ".job" * bool(module.app.workflows), input)
                 for name, payload in signals:
                     handle.send(name, payload)
-                until(lambda: any(question.label == "go" for question in handle.status().questions))
+                until(lambda: waits_for_go(handle))
             between()
             module = release(monkeypatch, tmp_path, edit(source, changes))
             stack.enter_context(module.app.serve(endpoints=cluster.endpoints, version="1"))

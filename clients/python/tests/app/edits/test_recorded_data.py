@@ -59,7 +59,7 @@ GIVEN = {"discount": 5, "trace": "ignored from the start"}
 @pytest.fixture
 def change(roll_out):
     def change(origin, changes, **options):
-        signals = [("plan", "of the wrong type"), ("plan", GIVEN)]
+        signals = [("plan", {"discount": "of the wrong type"}), ("plan", GIVEN)]
         return roll_out(edit(SOURCE, ORIGINS[origin]), changes, GIVEN, signals, **options)[0]
 
     return change
@@ -90,7 +90,7 @@ def test_a_new_required_field_pauses(change, origin):
     [
         ("input", ADD, 5),
         ("signal", ADD, 5),
-        ("signal", {"'plan', Plan": "'plan', Plan | str"}, 5),
+        ("signal", {"'plan', Plan": "'plan', Plan | dict"}, 5),
         ("input", ALIAS | ADD, 5),
         ("input", {"    discount: int = 0\n": "", "plan.discount": "plan.seats"}, 1),
         ("result", {PLAN: "import edited_plans\n", "Plan(": "edited_plans.Plan(", "plan.discount": f"plan.discount\n#: edited_plans{PLAN}"}, 5),

@@ -356,17 +356,18 @@ def test_a_repeated_error_is_not_drawn_for_each_restart(newsroom, page):
 
 
 @pytest.mark.slow
-def test_a_fork_shows_its_borrowed_steps_and_an_ignored_signal(newsroom, page):
+def test_a_fork_shows_its_borrowed_steps_and_discards_a_wrong_signal(newsroom, page):
     page.open(original := newsroom.start("newsroom.edition", id="monday"))
     page.reads("waits for copies", "#signals")
     heights = page.browser.evaluate("[...document.querySelectorAll('#timeline button')].map((it) => it.offsetHeight)")
     assert max(heights) < 1.5 * min(heights), "the text of a button wraps"
-    page.open(fork := original.fork("tuesday", step="lay out"))
+    page.open(original.fork("tuesday", step="lay out"))
     page.reads("from monday", "#timeline")
     page.reads("waits for copies", "#signals")
-    fork.send("copies", "many")
-    page.reads("[WRONG_TYPE]", "#signals .failure")
     page.check("fork")
+    page.open(newsroom.start("newsroom.edition", signal=("copies", "many")))
+    page.reads("[WRONG_TYPE]", "#diagnosis")
+    page.reads("Discard signal", ".title")
 
 
 @pytest.mark.slow

@@ -24,6 +24,8 @@ pub(crate) enum Source<'a> {
     Input,
     /// Another program has written it, so its first decoding may fail. The text identifies it.
     Foreign(&'a str),
+    /// Likewise, for the signal with this number, whose sender does not learn of a failure.
+    Signal(&'a str, u64),
     /// The type that wrote it has decoded it.
     Step,
     Checkpoint,
@@ -50,7 +52,7 @@ pub(crate) fn decode<T: Decode>(
     if instance.start.matching().is_some() {
         check(instance, source, what, payload, decoded.as_ref().map(|_| T::mismatch(payload)))?;
     }
-    if decoded.is_ok() && matches!(source, Source::Input | Source::Foreign(_)) {
+    if decoded.is_ok() && matches!(source, Source::Input | Source::Foreign(_) | Source::Signal(..)) {
         renames::check::<T>(what, payload);
     }
     decoded
@@ -65,7 +67,7 @@ fn check(
 ) -> Result<(), Error> {
     let state = &mut *instance.state();
     let backlog = &state.requests.backlog;
-    let id = if let Source::Foreign(id) = source { id } else { what };
+    let id = if let Source::Foreign(id) | Source::Signal(id, _) = source { id } else { what };
     let key = format!("decoded/{:x}/{:x}", digest(id), digest(&payload.data));
     let memo = state.memos.get(&key);
     let is_unsigned = instance.start.matching().is_some_and(|matching| matching.unsigned);
@@ -73,7 +75,7 @@ fn check(
         Source::Input => {
             memo.or((state.decodings.is_rebuilt.is_some() || backlog.is_outstanding(0)).then_some(UNKNOWN))
         }
-        Source::Foreign(_) => memo.filter(|_| backlog.is_replayed),
+        Source::Foreign(_) | Source::Signal(..) => memo.filter(|_| backlog.is_replayed),
         Source::Step => backlog.is_replayed.then_some(memo.unwrap_or(if is_unsigned { UNKNOWN } else { "" })),
         Source::Checkpoint => (state.decodings.is_rebuilt == Some(true)).then_some(""),
     };
@@ -99,7 +101,12 @@ fn check(
             let names = mismatch.missing.iter().filter_map(|path| path.rsplit(['.', ':']).next());
             state.decodings.defaults.extend(names.map(str::to_owned));
         }
-        (Err(_), None) if matches!(source, Source::Foreign(_)) => state.memos.put(&key, REJECTED.to_owned(), false),
+        (Err(error), None) if matches!(source, Source::Foreign(_) | Source::Signal(..)) => {
+            if let (Source::Signal(_, number), false) = (source, instance.start.stopping) {
+                state.memos.hold_signal(number, &format!("{what} has the wrong type: {error}"));
+            }
+            state.memos.put(&key, REJECTED.to_owned(), false);
+        }
         (Err(_), None | Some(REJECTED)) => {}
         (Err(error), Some(_)) => {
             let remedy = "let the type accept the recorded form, for example with `#[serde(default)]` on a new field";

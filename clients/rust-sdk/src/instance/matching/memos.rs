@@ -45,6 +45,15 @@ impl Memos {
         self.difference.get_or_insert_with(|| shortened(problem, PROBLEM_BYTES).to_owned());
     }
 
+    /// Pauses the session at a signal of the wrong type, unless an operator has discarded that signal.
+    pub(crate) fn hold_signal(&mut self, number: u64, problem: &str) {
+        let key = format!("mistyped/{number}");
+        if let Some(port) = self.port.as_ref().filter(|_| self.difference.is_none() && self.get(&key).is_none()) {
+            port.write(ToAgent::Memo { key, value: String::new(), lasting: false, disputed: true });
+            self.stop(problem);
+        }
+    }
+
     /// Stops the replay, unless an operator has accepted this difference.
     pub(crate) fn dispute(&mut self, subject: &str, problem: &str) {
         let key = format!("accepted/{}", shortened(subject, SUBJECT_BYTES));

@@ -175,7 +175,8 @@ export class RoleSignals implements Signals {
           continue;
         }
         try {
-          const decoded = instance.decodings.answer(`signal/${name}/${received.number}`, what, value, parse, call !== "callback");
+          const unheard = (call === "request" && !received.isUnheard) || web || instance.start.stopping ? undefined : received.number;
+          const decoded = instance.decodings.answer(`signal/${name}/${received.number}`, what, value, parse, call !== "callback", unheard);
           const accepted = { number: received.number, value: decoded, request };
           if (web) reply();
           return accepted;

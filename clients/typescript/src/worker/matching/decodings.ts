@@ -68,8 +68,12 @@ export class Decodings {
     return value;
   }
 
-  /** Decodes a signal or the result of a child. A replay also repeats a rejection. */
-  answer<T>(id: string, what: string, payload: Payload, parser: Parser<T> | undefined, isSignal = false): T {
+  /**
+   * Decodes a signal or the result of a child. A replay also repeats a rejection.
+   *
+   * @param unheard The number of the signal, if its sender would not learn of a rejection.
+   */
+  answer<T>(id: string, what: string, payload: Payload, parser: Parser<T> | undefined, isSignal = false, unheard?: number): T {
     if (!this.memos.isSupported) return plain.decode(payload, parser);
     const key = `decoded/${shortDigest(`${id} ${shortDigest(payload.body)}`)}`;
     const first = this.backlog.isReplayed ? this.memos.get(key) : undefined;
@@ -82,7 +86,9 @@ export class Decodings {
       this.memos.put(key, parser === undefined ? "" : summarise(value));
       return value;
     } catch (error) {
-      if (error instanceof PayloadError) this.memos.put(key, REJECTED);
+      if (!(error instanceof PayloadError)) throw error;
+      if (unheard !== undefined) this.memos.holdSignal(unheard, `${what} has the wrong type: ${error.message}`);
+      this.memos.put(key, REJECTED);
       throw error;
     }
   }

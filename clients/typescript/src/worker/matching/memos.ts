@@ -36,6 +36,14 @@ export class Memos {
     this.link.write({ type: "memo", key, value, lasting: true });
   }
 
+  /** Pauses the session at a signal of the wrong type, unless an operator has discarded that signal. */
+  holdSignal(number: number, problem: string): void {
+    const key = `mistyped/${number}`;
+    if (this.#values.has(key)) return;
+    this.link.write({ type: "memo", key, value: "", disputed: true });
+    this.stop(problem);
+  }
+
   /** Stops the replay, unless an operator has accepted this difference. */
   dispute(subject: string, problem: string): void {
     const key = `accepted/${subject.slice(0, 300)}`;

@@ -9,6 +9,8 @@ import type { Recorder } from "./recorder.js";
 export interface Received {
   number: number;
   payload: Payload;
+  /** Its sender waits for no reply. */
+  isUnheard: boolean;
 }
 
 interface Wait {

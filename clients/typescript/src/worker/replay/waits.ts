@@ -55,7 +55,7 @@ export class Waits {
         this.children.deliver({ ...header, payload });
         break;
       case "signal":
-        this.inbox.deliver(header.request, { number: header.number, payload });
+        this.inbox.deliver(header.request, { number: header.number, payload, isUnheard: header.unheard === true });
         break;
       case "fired":
         this.#timers.get(header.request)?.resolve();

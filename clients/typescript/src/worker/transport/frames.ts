@@ -217,7 +217,7 @@ export type ToWorker =
   | StepFrame
   | MessageFrame
   | ChildFrame
-  | { type: "signal"; request: number; number: number; now: number }
+  | { type: "signal"; request: number; number: number; now: number; unheard?: boolean }
   | { type: "credit"; bytes: number }
   | { type: "stop" | "cancel"; reason?: string }
   | { type: "due"; stop?: boolean }

@@ -14,7 +14,7 @@ pub(crate) const CANCELLED_BY_CLIENT: &str = "cancelled by a client";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lifecycle {
     pub started: EntryTime,
-    /// The end of its delay.
+    /// The end of its delay. Once it has run, the time at which its roles' logical clocks start.
     pub not_before: EntryTime,
     pub(crate) deadline: Option<EntryTime>,
     pub phase: Phase,

@@ -47,6 +47,8 @@ pub struct Rules {
     pub shared_recoveries: bool,
     pub exact_replay: bool,
     pub skipped_waits: bool,
+    pub shown_values: bool,
+    pub known_requests: bool,
     pub outgoing_signals: bool,
     pub heartbeats: bool,
     /// An on-demand role may wait for a message after its last one.
@@ -84,6 +86,8 @@ impl Rules {
             shared_recoveries: level.has(Feature::SharedRecoveries),
             exact_replay: level.has(Feature::ExactReplay),
             skipped_waits: level.has(Feature::SkippedWaits),
+            shown_values: level.has(Feature::ShownValues),
+            known_requests: level.has(Feature::KnownRequests),
             outgoing_signals: level.has(Feature::OutgoingSignals),
             heartbeats: level.has(Feature::Heartbeats),
             idle_receives: level.has(Feature::SharedProtocols),

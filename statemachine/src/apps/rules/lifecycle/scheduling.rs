@@ -90,7 +90,7 @@ fn advance(
             session.notify(effects);
         }
         if session.lifecycle.phase == Phase::Delayed && session.lifecycle.not_before <= now {
-            // The roles' logical clocks start at the end of the delay.
+            // An outage counts neither as time in the queue nor on the roles' logical clocks.
             if let Some((start, end)) = outage
                 && session.placement.epoch.0 == 0
                 && (start..end).contains(&session.lifecycle.not_before)
@@ -104,6 +104,9 @@ fn advance(
         }
         let can_run = session.placement.layout.is_none() && session.past.loaded().is_some();
         if let Some(host) = host.filter(|_| session.lifecycle.phase == Phase::Ready && can_run) {
+            if session.placement.epoch.0 == 0 && level.has(Feature::ClockFromFirstRun) {
+                session.lifecycle.not_before = session.lifecycle.not_before.max(now);
+            }
             assign(session, host, level);
             effects.push(AppEffect::Direct { host: host.clone(), session: generation });
         }

@@ -2,7 +2,7 @@
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::Start;
-use rekindle_statemachine::apps::directive::Notices;
+use rekindle_statemachine::apps::directive::{Assignment, Notices};
 use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::ids::EntryTime;
@@ -85,4 +85,17 @@ fn a_lower_offset_holds_the_clock() {
     assert_eq!(cluster.machine.app_time(), before);
     assert_eq!(fired_after(&mut cluster, 299), []);
     assert_eq!(fired_after(&mut cluster, 1).len(), 1);
+}
+
+#[test]
+fn the_logical_clocks_start_when_a_session_first_runs() {
+    let mut cluster = Cluster::new(spec(None, <_>::default()));
+    cluster.start(start("s", "", 0)).expect("started");
+    cluster.now.0 += 12_000;
+    cluster.schedule();
+    let first_run = cluster.now;
+    assert_eq!(Assignment::from(cluster.session("s")).started, first_run);
+    cluster.now.0 += 5_000;
+    cluster.wake(cluster.session("s").generation);
+    assert_eq!(Assignment::from(cluster.session("s")).started, first_run);
 }
