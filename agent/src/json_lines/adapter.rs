@@ -16,6 +16,7 @@ use rekindle_statemachine::apps::payload::{JSON, is_json};
 use rekindle_statemachine::ids::{Incarnation, SessionId};
 use rekindle_wire::frames::{CREDIT_BYTES, FamilyInfo, FromWorker, Take, ToWorker, credit_cost};
 use rekindle_wire::json_lines::{ACCEPTS, AgentLine, OfferedState, Start, WorkerLimits, WorkerLine};
+use rekindle_wire::matching::KEYED_MEMO;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -202,6 +203,10 @@ impl Adapter {
                 self.out.outputs.extend(parts.next().map(|content| Output::WriteFile(Bytes::copy_from_slice(content))));
             }
             ToWorker::Start { session, generation, role, incarnation, content_type, families, ledger, .. } => {
+                if self.spec.claims_by_key && ledger.as_ref().is_some_and(|it| it.matching.is_some()) {
+                    let (key, value) = (KEYED_MEMO.to_owned(), String::new());
+                    self.out.frame(FromWorker::Memo { key, value, lasting: true, disputed: false }, None);
+                }
                 self.choices = ledger.is_some_and(|it| it.nondeterministic).then_some(Choices::Saved);
                 let input = json(&content_type, body, "an input")?;
                 self.out.outputs.push(Output::Spawn(variables(
@@ -408,7 +413,7 @@ impl Adapter {
                 }
             }
             WorkerLine::Step { key, idempotent, .. } => {
-                if self.saved.steps.begin(key, idempotent, &mut self.out)? {
+                if self.saved.steps.begin(key, idempotent, &self.spec, &mut self.out)? {
                     self.wait = Wait::Answer;
                 }
             }

@@ -25,6 +25,9 @@ pub struct Spec {
     /// The delay between SIGTERM and SIGKILL when the session is cancelled; `None` for the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace_ms: Option<u64>,
+    /// After a rollback, a step is found by its key alone. The revisions of release 0.8.0 and earlier also compare its round.
+    #[serde(default)]
+    pub claims_by_key: bool,
 }
 
 /// Stall detection: a worker that is not blocked and produces no output for the timeout is killed.

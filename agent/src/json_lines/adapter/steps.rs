@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use rekindle_launch::json_lines::Spec;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::JSON;
@@ -92,7 +93,13 @@ impl Steps {
     }
 
     /// Begins a step. Returns whether the worker has to wait for the agent's reply.
-    pub(super) fn begin(&mut self, key: String, idempotent: bool, out: &mut Outbox) -> Result<bool, String> {
+    pub(super) fn begin(
+        &mut self,
+        key: String,
+        idempotent: bool,
+        spec: &Spec,
+        out: &mut Outbox,
+    ) -> Result<bool, String> {
         if key == COMPENSATION_KEY {
             return Err("uses `undo`, which an app never calls; remove it".to_owned());
         }
@@ -108,10 +115,11 @@ impl Steps {
         }
         self.check_closed()?;
         let (request, name, begin) = (out.next_request(), excerpt(&key, limits::LABEL_BYTES / 2), !idempotent);
-        let unique = format!("{}.{}/{}", self.round, self.taken, &blake3::hash(key.as_bytes()).to_hex()[..32]);
-        // The worker's key identifies the call, but only within its round, and the name may be cut short.
-        let call =
-            CallInfo { digest: Some(String::new()), request: Some(unique.clone()), idempotent, ..CallInfo::default() };
+        // The name may be cut short. A worker may use a key again in a later round, so the journal needs the round too.
+        let hash = format!("{:.32}", blake3::hash(key.as_bytes()).to_hex());
+        let unique = format!("{}.{}/{hash}", self.round, self.taken);
+        let claim = if spec.claims_by_key { hash } else { unique.clone() };
+        let call = CallInfo { digest: Some(String::new()), request: Some(claim), idempotent, ..CallInfo::default() };
         out.frame(
             FromWorker::Step {
                 request,

@@ -157,6 +157,7 @@ impl DeploymentFile {
             "command": COMMAND,
             "environment": self.env,
             "durable_messages": self.retention == Retention::Durable,
+            "on_orphan": "pause",
             "spread": self.spread,
             "roles": roles,
         }))
@@ -201,6 +202,7 @@ impl DeploymentFile {
                 .stall_timeout
                 .map(|timeout| Stall { timeout_ms: milliseconds(timeout), alive_by_log: role.alive_by_log }),
             grace_ms: (role.grace != default_grace()).then(|| milliseconds(role.grace)),
+            claims_by_key: true,
         };
         let argument = serde_json::to_string(&spec)?;
         ensure!(

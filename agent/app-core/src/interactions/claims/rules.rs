@@ -9,6 +9,7 @@ use rekindle_protocol::network::{Network, declared_name};
 use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced};
 use rekindle_statemachine::apps::rollback::ledger::{Class, Kind, LeftoverId, Standing, round_of};
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::matching::KEYED_MEMO;
 
 use super::repairs::is_equal;
 use crate::interactions::CallLog;
@@ -187,6 +188,9 @@ impl CallLog {
         if !self.index().has_offers() {
             return Ruling::New;
         }
+        if self.has_keyed_steps(request.role) {
+            return self.rule_by_key(request, env);
+        }
         let is_contested = || {
             request.call.is_effect()
                 && self.obstacles(request, None).next().is_some()
@@ -196,9 +200,7 @@ impl CallLog {
             return if is_contested() { Ruling::Contested(None) } else { Ruling::New };
         };
         let (id, class) = (id.clone(), leftover.class());
-        let is_elsewhere = id.0 != request.role
-            && leftover.open.is_some()
-            && (self.busy_members.contains(&id.0) || !request.can_take_over(leftover));
+        let is_elsewhere = self.is_elsewhere(request, id.0, leftover);
         let is_late =
             || env.rules.ordered_claims && self.newer_followers(request, leftover).any(|(_, it)| it.is_owed());
         if class != Class::Inert
@@ -219,6 +221,28 @@ impl CallLog {
         }
     }
 
+    /// Whether the role's own keys identify its steps, as those of a deployment file's workers do.
+    pub(crate) fn has_keyed_steps(&self, role: RoleId) -> bool {
+        self.state.replays_of(role).is_some_and(|it| it.memos.contains_key(KEYED_MEMO))
+    }
+
+    /// Such steps have no order, so one that is not repeated is a discrepancy only when the session ends.
+    fn rule_by_key(&self, request: &Request, env: &Env) -> Ruling {
+        match self.candidate(request, env) {
+            None => Ruling::New,
+            Some((id, leftover)) if self.is_elsewhere(request, id.0, leftover) => Ruling::Contested(Some(id.clone())),
+            Some((id, leftover)) if self.has_answer(request, id.0, leftover) => Ruling::Take(id.clone()),
+            Some((id, _)) => Ruling::Resume(id.clone()),
+        }
+    }
+
+    /// Whether it is an open step of another member of a pool, which that member may yet finish.
+    fn is_elsewhere(&self, request: &Request, owner: RoleId, leftover: &Displaced) -> bool {
+        owner != request.role
+            && leftover.open.is_some()
+            && (self.busy_members.contains(&owner) || !request.can_take_over(leftover))
+    }
+
     /// The effects that stand in the way of a request. `claim` is the leftover that it would claim.
     pub(crate) fn obstacles<'a>(
         &'a self,
@@ -226,6 +250,9 @@ impl CallLog {
         claim: Option<&LeftoverId>,
     ) -> Box<dyn Iterator<Item = &'a LeftoverId> + 'a> {
         let index = self.index();
+        if self.has_keyed_steps(request.role) {
+            return Box::new(std::iter::empty());
+        }
         if let Some(leftover) = claim.and_then(|id| self.state.leftover(id)) {
             let is_overtaken = self.is_overtaken(request, leftover);
             let itself = index.owed().take_while(|_| is_overtaken).find(|id| Some(*id) == claim);

@@ -137,7 +137,7 @@ impl CallLog {
         let earlier = contests.remove(key);
         let has_waited = has_waited || earlier.as_ref().is_some_and(|it| it.request.has_waited);
         let (sent, received) = (track.progress.sent.sum(), track.progress.received.sum());
-        if call.is_effect() && track.is_exposed {
+        if call.is_effect() && track.is_exposed && !self.has_keyed_steps(track.role) {
             // A member of a pool gets its work in any order, so its messages give a call no place.
             let is_member = self.index().has_offers() && !pool_of(track.role, &env.network).is_empty();
             call.moment = Some(Moment { cuts: self.state.count, sent, received: if is_member { 0 } else { received } });

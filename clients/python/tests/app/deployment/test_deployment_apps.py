@@ -131,3 +131,13 @@ def test_a_snapshot_file_of_format_1_still_starts(cluster, client, job):
     assert question.payload == 7
     handle.signal("manager", "approve")
     assert list(handle.outputs("shop")) == ["approve"]
+
+
+@pytest.mark.parametrize(("again", "effects", "status"), [("3 2 1", "1 2 3", 0), ("4 2 1 3", "1 2 3 4", 0), ("3 1", "1 2 3", 1)])
+def test_a_keyed_step_runs_once_in_any_order(job, again, effects, status):
+    text = f'protocol = "reordered.scr"\nengine = "app"\nenv.AGAIN = "{again}"\n' + role("shop", more='mode = "restart"') + role("bank")
+    run = rekindle(job, text.replace("lines.py", "reordered.py"), "run")
+    assert (job / "effects").read_text().split() == effects.split()
+    assert run.returncode == status, run.stderr
+    assert ("was rolled back across step `charge-2" in run.stderr) == bool(status)
+    assert "orphan" not in run.stderr or status
