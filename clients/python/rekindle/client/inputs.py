@@ -14,7 +14,8 @@ def is_same(request: pb.AppStartRequest, earlier: pb.AppSession | pb.AppStartReq
     """JSON is compared by value, because another client may have written it."""
     given, known = ((it.input.content_type, it.input.data) for it in (request, earlier))
     try:
-        return given == known or (codecs.plain.is_json(given[0]) and codecs.plain.is_json(known[0]) and codecs.decode(*given) == codecs.decode(*known))
+        is_json = plain.is_json(given[0]) and plain.is_json(known[0])
+        return given == known or (is_json and codecs.decode(*given) == codecs.decode(*known))
     except PayloadError:
         return False
 

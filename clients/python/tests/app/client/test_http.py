@@ -63,8 +63,9 @@ def error(response):
 def test_a_start_is_idempotent_and_can_wait(api):
     first = start(api, "Order/1 é", {"price": 10**30}, labels={"kind": "a=b"})
     assert (first.status_code, first.json()) == (201, {"id": "Order/1 é", "app": "shop", "created": True})
-    assert start(api, "Order/1 é", {}).status_code == 200
-    again = start(api, "Order/1 é", {}, WAIT)
+    assert start(api, "Order/1 é", {"price": 10**30}).status_code == 200
+    assert start(api, "Order/1 é", {}).status_code == 409
+    again = start(api, "Order/1 é", {}, WAIT, reuse="existing")
     session = again.json()
     assert (again.status_code, session["created"], session["status"]) == (200, False, "completed")
     assert (session["input"], session["result"]["version"]) == ({"price": 10**30}, 1)

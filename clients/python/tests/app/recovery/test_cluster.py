@@ -415,7 +415,7 @@ def test_a_snapshot_restores_finished_and_waiting_sessions(cluster, start, effec
     cluster.cli("cluster", "snapshot", "save", tmp_path / "snapshot")
     before = effects()
     with Cluster(tmp_path, nodes=1, snapshot=tmp_path / "snapshot") as restored, restored.client() as client:
-        assert not client.start("scenarios", id=finished.id).created
+        assert not client.start("scenarios", id=finished.id, reuse="existing").created
         assert client.session(finished.id).result(TIMEOUT) == "kept"
         restored.resume_restored()
         client.session(waiting.id).signal("person", "answer", "restored")

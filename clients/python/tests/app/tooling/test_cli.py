@@ -106,7 +106,7 @@ def test_deploy_bundles_the_code_and_nothing_private(dev, tmp_path):
 def test_session_commands(dev, id):
     order = {"review": True, "flaky": id}
     assert dev.start(id, order)["created"]
-    assert not dev.start(id, {})["created"]
+    assert not dev.start(id, order)["created"]
     question = dev.question(id)
     assert (question["role"], question["payload"], question["answers"]) == ("manager", order, ["approve"])
     shown = dev.cli("session", "show", id).stdout
