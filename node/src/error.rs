@@ -167,9 +167,9 @@ impl StartError {
     pub fn ending(&self) -> Option<ExitKind> {
         match self {
             StartError::PeersChanged { .. } | StartError::Refused(_) | StartError::Key { .. } => Some(ExitKind::NoPart),
-            // Restarting does not help: the cluster has a voter at this address, or is at a feature level that this node lacks.
+            // Restarting does not help: the cluster has a voter at this address, or this node lacks its feature level or its key.
             StartError::Join { source: ClientError::Refused { reason, .. } }
-                if matches!(reason.as_str(), "ADDRESS_TAKEN" | "LEVEL") =>
+                if matches!(reason.as_str(), "ADDRESS_TAKEN" | "LEVEL" | "NO_KEY") =>
             {
                 Some(ExitKind::NoPart)
             }

@@ -433,6 +433,7 @@ fn services(
         hub,
         leases,
         levels,
+        observed: Arc::clone(observed),
         log_throttle: LogThrottle::default(),
         tasks: tasks.clone(),
         stop: stop.clone(),

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use rekindle_net::backoff::Backoff;
+use rekindle_net::encryption::{self, NO_KEY};
 use rekindle_net::secret::Credential;
 use rekindle_proto::v1;
 use rekindle_proto::v1::identity_client::IdentityClient;
@@ -63,6 +64,8 @@ enum Obstacle {
         "the nodes belong to different clusters that never finished bootstrapping ({identities}): empty their directories"
     )]
     Identities { identities: String },
+    #[error("node {node} has no encryption key, unlike others: start it with the same --key-file or --key-command")]
+    NoKey { node: NodeId },
     #[error("waiting for node {node} to bootstrap the cluster")]
     Founder { node: NodeId },
     #[error("node {node} does not join: {reason}")]
@@ -95,6 +98,11 @@ fn decide(config: &NodeConfig, own: Affiliation, said: &BTreeMap<NodeId, Option<
         } else {
             identities.extend(peer_info.identity);
         }
+    }
+    let answers = said.values().flatten().map(|peer| (peer.node, peer.key.clone()));
+    let keys: BTreeMap<NodeId, String> = answers.chain([(config.id, encryption::fingerprint())]).collect();
+    if keys.values().any(|key| !key.is_empty() && key != NO_KEY) {
+        obstacles.extend(keys.iter().filter(|(_, key)| *key == NO_KEY).map(|(&node, _)| Obstacle::NoKey { node }));
     }
     if identities.len() > 1 {
         let identities: Vec<String> = identities.iter().map(ToString::to_string).collect();

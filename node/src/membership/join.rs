@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rekindle_net::backoff::Backoff;
+use rekindle_net::encryption;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
 use rekindle_proto::v1;
@@ -49,10 +50,9 @@ pub async fn join(
     } else {
         let client = Client::connect(&through).map_err(refused)?.with_secret(secret.as_ref());
         let client = client.with_transport(transport.clone());
-        let place = client
-            .join(v1::JoinRequest { endpoint: endpoint.clone(), node: 0, highest_level: Level::HIGHEST.0 })
-            .await
-            .map_err(refused)?;
+        let (highest_level, key) = (Level::HIGHEST.0, encryption::fingerprint());
+        let request = v1::JoinRequest { endpoint: endpoint.clone(), node: 0, highest_level, key };
+        let place = client.join(request).await.map_err(refused)?;
         (place.cluster, NodeId(place.node))
     };
     let config = NodeConfig::new(id, cluster, data_dir, BTreeMap::from([(id, endpoint)]));
@@ -103,7 +103,7 @@ async fn request_join(
 ) -> Result<(), ClientError> {
     let client = config.client(&config.join)?;
     let (endpoint, highest_level) = (config.endpoint().to_owned(), config.highest_level.0);
-    let request = v1::JoinRequest { endpoint, node: config.id.0, highest_level };
+    let request = v1::JoinRequest { endpoint, node: config.id.0, highest_level, key: encryption::fingerprint() };
     let place = client.join(request).await?;
     let wrong = |message: String| ClientError::Refused { code: tonic::Code::DataLoss, reason: String::new(), message };
     let identity = ClusterIdentity::from_wire(&place.identity).ok_or_else(|| {

@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::apps::erasure;
 use super::apps::sessions::relocation::NamedRole;
 use super::cluster::agents::exit::before_uncordon;
-use super::cluster::{ClusterService, accepted, backup, status, stopping, tokens};
+use super::cluster::{ClusterService, accepted, backup, keys, status, stopping, tokens};
 use super::deployment::commands::{self, registered, started};
 use super::deployment::{logs, sessions, watch};
 use super::{Answer, changes};
@@ -306,6 +306,7 @@ impl v1::cluster_server::Cluster for ClusterService {
 
     async fn join(&self, request: Request<v1::JoinRequest>) -> Answer<v1::JoinReply> {
         let (_, request) = self.admission.admit(request).await?;
+        keys::admit_node(&request.endpoint, &request.key)?;
         let node =
             self.members.join(&request.endpoint, NodeId(request.node), level_from_wire(request.highest_level)).await?;
         Ok(Response::new(v1::JoinReply { node: node.0, cluster: self.cluster.clone(), identity: self.identity() }))

@@ -40,7 +40,7 @@ const FIELDS: &str = "
     Protocol protocol_id name roles states
     ListSessionsReply sessions cluster revision apps
     FoundSession deployment app generation
-    SessionSummary session protocol_id phase started_at_ms recoveries generation
+    SessionSummary session protocol_id phase started_at_ms ended_at_ms recoveries generation
     Changes revision changes compacted
     Change revision session app_event
     AppEvent kind app generation at_ms agent role outcome

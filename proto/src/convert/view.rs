@@ -65,20 +65,24 @@ pub fn summary(state: &View, session: &Session, image: &Image) -> v1::SessionSum
         recoveries: session.recoveries().next_back().map_or(0, |last| last.opening.number.0),
         reason,
         generation: session.generation.0,
+        ended_at_ms: ended_at_ms(session),
+    }
+}
+
+fn ended_at_ms(session: &Session) -> u64 {
+    match &session.phase {
+        Phase::Ended { time, .. } => time.0,
+        Phase::Gathering(_) | Phase::Restoring(_) | Phase::Running => 0,
     }
 }
 
 /// A session with everything that is known about it.
 pub fn session(state: &View, session: &Session, image: &Image) -> v1::Session {
-    let ended_at_ms = match &session.phase {
-        Phase::Ended { time, .. } => time.0,
-        Phase::Gathering(_) | Phase::Restoring(_) | Phase::Running => 0,
-    };
     let launch = RecoveryNumber(0);
     v1::Session {
         summary: Some(summary(state, session, image)),
         epoch: session.epoch.0,
-        ended_at_ms,
+        ended_at_ms: ended_at_ms(session),
         roles: session.numbered_roles().map(|(id, role)| role_view(state, session, image, (id, role))).collect(),
         recoveries: session
             .recoveries()

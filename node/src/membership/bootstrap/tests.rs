@@ -122,3 +122,11 @@ fn obstacles_name_foreign_nodes_and_different_peer_lists() {
     let finding = judged(Affiliation::None, Some(empty(1)), Some(other));
     assert_eq!(waits_for(&finding), "node 3 was started with other --peers: 1=host-1:71,3=host-3:71");
 }
+
+#[test]
+fn a_cluster_does_not_begin_while_only_some_nodes_have_a_key() {
+    let with_key = |node, key: &str| Some(PeerInfo { key: key.to_owned(), ..empty(node) });
+    let mixed = waits_for(&judged(Affiliation::None, with_key(1, "1f"), with_key(3, "1f")));
+    assert!(mixed.starts_with("node 2 has no encryption key"), "{mixed}");
+    assert_eq!(judged(Affiliation::None, with_key(1, NO_KEY), with_key(3, NO_KEY)), BootstrapDecision::New(None));
+}

@@ -36,6 +36,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::attached::Attached;
 use super::keys;
+use super::observer::Observed;
 use crate::leases::Leases;
 use crate::membership::feature_level::Levels;
 use crate::membership::participation::{ClusterIdentity, Participation};
@@ -61,6 +62,7 @@ pub(crate) struct AgentsService {
     pub(crate) hub: Arc<Hub>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) levels: Arc<Levels>,
+    pub(crate) observed: Arc<Observed>,
     pub(crate) log_throttle: LogThrottle,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
@@ -128,6 +130,10 @@ impl AgentsService {
             self.may_hold(&agent, instance, token, StoreId(hello.store))?;
             exit::end_lease(&self.consensus, &self.leases, (agent, instance)).await?;
             return Ok(dismissed(None));
+        }
+        // An agent from before the encryption keeps its lease until its own restart.
+        if !self.holds_lease(&agent, instance) {
+            keys::admit_agent(&self.observed, &agent, &hello.key)?;
         }
         self.levels.admit_agent(&agent, instance, level_from_wire(hello.highest_level))?;
         self.leases.learn(self.replica.state().lease_ttl_ms());

@@ -1,13 +1,16 @@
 //! Tracks which encryption key each node and agent uses, for the cluster's verdict, its metrics and the agents' rotation of the blob store.
+//!
+//! Invariant: an encrypted leader admits no new member without a key. A node never starts without its key again, so no state records this.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rekindle_net::encryption::{self, NO_KEY};
+use rekindle_proto::status::RequestError;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::NodeId;
+use rekindle_statemachine::ids::{AgentId, NodeId};
 use tokio::time::sleep;
 
 use super::observer::Observed;
@@ -52,6 +55,31 @@ pub(crate) async fn follow_peers(node: Arc<Observed>, peer_client: PeerInfoClien
         lock(&node.peer_keys).clear();
         sleep(READY_POLL_INTERVAL).await;
     }
+}
+
+/// Refuses a joining node that would store an encrypted cluster's data as plain text.
+pub(crate) fn admit_node(endpoint: &str, fingerprint: &str) -> Result<(), RequestError> {
+    if fingerprint == NO_KEY && encryption::is_enabled() {
+        return Err(lacks_key(&format!("the node at {endpoint}")));
+    }
+    Ok(())
+}
+
+/// Refuses a new lease to an agent without a key, unless the cluster is still being encrypted node by node.
+pub(super) fn admit_agent(node: &Observed, agent: &AgentId, fingerprint: &str) -> Result<(), RequestError> {
+    let has_plain_node = || lock(&node.peer_keys).values().any(|key| key == NO_KEY);
+    if fingerprint == NO_KEY && encryption::is_enabled() && !has_plain_node() {
+        return Err(lacks_key(&format!("agent `{agent}`")));
+    }
+    Ok(())
+}
+
+fn lacks_key(who: &str) -> RequestError {
+    let message = format!(
+        "the cluster is encrypted, and {who} has no key, so it would store data as plain text\n\
+         hint: start it with the cluster's --key-file or --key-command"
+    );
+    RequestError::Invalid { reason: "NO_KEY", message }
 }
 
 /// For a node that has just encrypted its data directory. It knows the cluster's feature level only once it has caught up.

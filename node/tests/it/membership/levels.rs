@@ -75,7 +75,7 @@ async fn the_level_rises_when_all_support_it_and_never_falls() {
     assert_eq!(refused.code(), Code::InvalidArgument);
     let too_old = format!("supports feature level 1, but the cluster is at {}", Level::HIGHEST);
     assert!(refused.message().contains(&format!("`west` {too_old}")), "{refused}");
-    let joins = v1::JoinRequest { endpoint: "127.0.0.1:9".to_owned(), node: 0, highest_level: 0 };
+    let joins = v1::JoinRequest { endpoint: "127.0.0.1:9".to_owned(), ..Default::default() };
     let refused = client.join(joins).await.expect_err("too old").to_string();
     assert!(refused.contains(&format!("the node at 127.0.0.1:9 {too_old}")), "{refused}");
 

@@ -347,10 +347,7 @@ async fn membership_changes_require_the_secret() {
     for stranger in [None, Some(&ClusterSecret::generate())].map(|secret| client.clone().with_secret(secret)) {
         let refused = [
             stranger.add_node("127.0.0.1:1").await.map(drop),
-            stranger
-                .join(v1::JoinRequest { endpoint: "127.0.0.1:1".into(), node: 0, highest_level: 0 })
-                .await
-                .map(drop),
+            stranger.join(v1::JoinRequest { endpoint: "127.0.0.1:1".into(), ..Default::default() }).await.map(drop),
             stranger.remove_node(1).await,
             stranger.move_node(1, "127.0.0.1:1").await,
             stranger.transfer_leader(None).await.map(drop),

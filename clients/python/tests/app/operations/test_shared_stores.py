@@ -83,6 +83,20 @@ def test_an_old_wrapping_stays_while_an_agent_needs_it(tmp_path):
         until(lambda: wrapping_keys(site.blobs) == {old, new})
 
 
+def test_an_encrypted_cluster_refuses_a_new_member_without_the_key(tmp_path):
+    with Site(tmp_path / "site", new_key(tmp_path / "key")) as site:
+        key = site.environment.pop("REKINDLE_KEY_FILE")
+        site.start_agent("late")
+        joining = ["--join", site.endpoints[0], "--listen", site.ports.reserve(), "--data-dir", "n2"]
+        assert "hint: start it with the cluster's --key-file" in site.cli("node", "start", *joining, status=10).stderr
+        site.wait_for("late", lambda: "agent `late` has no key" in site.log_tail("late"))
+        assert site.keys().keys() == {1, "agent"}
+
+        site.environment["REKINDLE_KEY_FILE"] = key
+        site.restart("late")
+        site.await_key(site.keys()[1])
+
+
 @pytest.mark.slow
 def test_a_session_outlasts_an_agent_that_has_no_key_yet(tmp_path):
     with Site(tmp_path / "site", agents=("a", "b"), node_flags=["--highest-level", "10"]) as site, site.client() as client:
