@@ -271,8 +271,8 @@ pub(crate) struct Monitoring {
 /// Security flags of nodes and agents.
 #[derive(Args, Debug)]
 pub(crate) struct Trust {
-    /// Allow listening on an address that other machines can reach without TLS or without a secret. A configured secret is still
-    /// enforced
+    /// Allow listening on an address that other machines can reach without TLS or without a secret. On loopback without a secret,
+    /// admit every local user. A configured secret is still enforced
     #[arg(long)]
     pub(crate) insecure: bool,
 }

@@ -8,8 +8,11 @@ use rekindle_console::exit;
 use rekindle_files::Links;
 use rekindle_net::encryption::{self, KeySource};
 use rekindle_net::secret::{ClusterSecret, Credential, SecretError, Token, check_exposure, variables};
+use rekindle_net::server::incoming::ConnectionLimits;
+use rekindle_net::server::{descriptors, owner};
 use rekindle_net::transport::{Dialer, TlsFiles, Transport};
 use rekindle_rpc::Client;
+use rekindle_web::Access;
 
 use crate::args::{Global, TlsFlags, Trust};
 
@@ -170,6 +173,27 @@ impl Trust {
         }
         check_exposure(address, secret.as_ref(), self.insecure).map_err(exit::usage)?;
         Ok((secret, transport))
+    }
+
+    /// The limits of a server at `address`. With TLS, its certificates decide who connects.
+    pub(crate) fn connections(
+        &self,
+        address: SocketAddr,
+        secret: Option<&ClusterSecret>,
+        transport: &Transport,
+    ) -> ConnectionLimits {
+        let is_open = secret.is_none() && !transport.is_tls();
+        let is_owner_only = is_open && !self.insecure && owner::is_enforceable(address);
+        ConnectionLimits { is_owner_only, ..descriptors::connections() }
+    }
+
+    /// Who may use the web UI at `address`.
+    pub(crate) fn access(&self, address: SocketAddr, secret: Option<&ClusterSecret>) -> Access {
+        if self.insecure {
+            Access::Cluster { guarded: secret.is_some() }
+        } else {
+            Access::of(address, secret.is_some())
+        }
     }
 
     /// Binds the listener for the web UI of a cluster with this secret.

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail};
 use rekindle_agent::{Agent, AgentConfig, CrashAt, Limits, LocalEvent, LogSink, RunningAgent};
 use rekindle_net::secret::ClusterSecret;
+use rekindle_net::server::owner;
 use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::ids::{AgentId, NodeId};
 use tokio::sync::{mpsc, watch};
@@ -130,6 +131,7 @@ impl LocalSite {
         let address = listener.local_addr()?.to_string();
         let mut agent = AgentConfig::new(AgentId("local".to_owned()), endpoints.clone(), workers::keeper());
         agent.secret.clone_from(&secret);
+        agent.connections.is_owner_only = secret.is_none() && owner::is_enforceable(listener.local_addr()?);
         let data = config.folder.canonicalize().context("cannot find the data directory")?.join("agent");
         let blobs = config.blobs.unwrap_or_else(|| format!("file://{}", data.join("blobs").display()));
         agent.blobs = Some(blobs.clone());

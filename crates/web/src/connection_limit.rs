@@ -2,11 +2,12 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use bytes::Bytes;
+use rekindle_net::server::owner;
 use rekindle_net::transport::PrefixedStream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -20,8 +21,19 @@ pub struct LimitedListener {
 }
 
 /// Where a connection comes from.
-#[derive(Clone, Copy, Debug)]
-pub struct Peer(pub SocketAddr);
+#[derive(Clone, Debug)]
+pub struct Peer {
+    pub address: SocketAddr,
+    /// Shared by the connection's requests, so that the kernel is asked once.
+    is_owner: Arc<OnceLock<bool>>,
+}
+
+impl Peer {
+    /// Whether it belongs to the user who runs the server at `server`.
+    pub fn is_owner(&self, server: SocketAddr) -> bool {
+        *self.is_owner.get_or_init(|| owner::is_from_owner(self.address, server))
+    }
+}
 
 impl LimitedListener {
     pub fn new(listener: std::net::TcpListener) -> io::Result<Self> {
@@ -53,7 +65,7 @@ impl Listener for LimitedListener {
 
 impl Connected<IncomingStream<'_, LimitedListener>> for Peer {
     fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> Self {
-        Peer(*stream.remote_addr())
+        Peer { address: *stream.remote_addr(), is_owner: Arc::default() }
     }
 }
 

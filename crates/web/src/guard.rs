@@ -1,11 +1,9 @@
-//! Request checks for the web UI: protection against cross-site requests and DNS rebinding, and a check that a local connection comes from
-//! the user who runs this process.
+//! Request checks for the web UI: protection against cross-site requests and DNS rebinding.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr};
 
 use axum::http::{HeaderMap, header};
 use rekindle_net::secret::{ClusterSecret, same};
-use rekindle_os::extensions::connection_owner;
 
 pub(super) const FETCH_SITE_HEADER: &str = "sec-fetch-site";
 
@@ -37,11 +35,6 @@ fn is_address(host: &str) -> bool {
     name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok()
 }
 
-/// Whether the local connection from `from` to `to` belongs to this process's user, or to root, which has full access anyway.
-pub(super) fn is_from_own_user(from: SocketAddr, to: SocketAddr) -> bool {
-    connection_owner(from, to).is_some_and(|user| [0, rekindle_os::user_id()].contains(&user))
-}
-
 /// Whether the request has the key as its bearer token.
 pub(super) fn has_key(headers: &HeaderMap, key: &ClusterSecret) -> bool {
     let token = headers.get(header::AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
@@ -50,8 +43,6 @@ pub(super) fn has_key(headers: &HeaderMap, key: &ClusterSecret) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{TcpListener, TcpStream};
-
     use axum::http::{HeaderName, HeaderValue};
 
     use super::*;
@@ -74,15 +65,6 @@ mod tests {
             assert!(is_let_in(&[("host", host)], true), "{host}: who shows a token means it");
         }
         assert!(!is_let_in(&[], false));
-    }
-
-    #[test]
-    fn only_an_existing_connection_is_from_this_user() {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let to = listener.local_addr().expect("an address");
-        let stream = TcpStream::connect(to).expect("connected");
-        assert!(is_from_own_user(stream.local_addr().expect("an address"), to));
-        assert!(!is_from_own_user(to, to));
     }
 
     #[test]

@@ -32,6 +32,7 @@ use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use rekindle_net::secret::{ClusterSecret, Credential};
+use rekindle_net::server::owner::{self, OWNER_ONLY};
 use rekindle_os::extensions::knows_connection_owners;
 use rekindle_rpc::Client;
 
@@ -104,11 +105,24 @@ files! {
 pub enum Access {
     /// Only the local user who runs this process, with the permissions of the site's own client.
     OwnUser,
+    /// Only the local user who runs this process, for a cluster without a secret.
+    Private,
     /// Any user with a token that the cluster accepts; a cluster without a secret accepts everyone.
     Cluster {
         /// Whether the cluster has a secret.
         guarded: bool,
     },
+}
+
+impl Access {
+    /// The default for a cluster's web UI at `address`.
+    pub fn of(address: SocketAddr, has_secret: bool) -> Self {
+        if !has_secret && owner::is_enforceable(address) {
+            Access::Private
+        } else {
+            Access::Cluster { guarded: has_secret }
+        }
+    }
 }
 
 /// The web server's state: the cluster that it shows, and its access policy.
@@ -226,10 +240,14 @@ impl FromRequestParts<Arc<Site>> for UserClient {
 
     async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Response> {
         guard::check(&parts.headers, site.is_guarded()).map_err(|why| WebError::refused(why).into_response())?;
-        let from = parts.extensions.get::<ConnectInfo<Peer>>().map(|ConnectInfo(Peer(from))| *from);
+        let peer = parts.extensions.get::<ConnectInfo<Peer>>().map(|ConnectInfo(peer)| peer);
+        let is_owner = || peer.is_some_and(|peer| peer.is_owner(site.address));
+        if matches!(site.access, Access::Private) && !is_owner() {
+            return Err(WebError::refused(OWNER_ONLY).into_response());
+        }
         if matches!(site.access, Access::OwnUser) {
             let has_key = site.key.as_ref().is_some_and(|key| guard::has_key(&parts.headers, key));
-            return if has_key || from.is_some_and(|from| guard::is_from_own_user(from, site.address)) {
+            return if has_key || is_owner() {
                 Ok(UserClient(site.client.clone()))
             } else {
                 let why = "this web UI is only for the user who started it\nhint: open the whole URL that it printed";
@@ -242,8 +260,8 @@ impl FromRequestParts<Arc<Site>> for UserClient {
                 Credential::presented(shown.as_bytes()).ok_or_else(|| WebError::no_token().into_response())?
             }
         };
-        let shown = match from {
-            Some(from) => shown.on_behalf_of(from),
+        let shown = match peer {
+            Some(peer) => shown.on_behalf_of(peer.address),
             None => shown,
         };
         Ok(UserClient(site.client.clone().with_credential(shown)))

@@ -12,6 +12,8 @@ use tokio::time::timeout;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 
 use crate::secret::{Credential, SECRET_HEADER, TOKEN_HEADER, mark_uncertified};
+use crate::server::incoming::ConnectionInfo;
+use crate::server::owner::OWNER_ONLY;
 
 /// A worker's connection begins with this byte, and neither HTTP nor TLS does.
 pub const FIRST_BYTE: u8 = 0;
@@ -75,8 +77,8 @@ impl Attach {
         }
     }
 
-    /// Reads exactly this frame.
-    pub async fn read(io: &mut (impl AsyncRead + Unpin), is_uncertified: bool) -> Result<Self, Close> {
+    /// Reads exactly this frame. A connection of a simulated network has no `info`.
+    pub async fn read(io: &mut (impl AsyncRead + Unpin), info: Option<&ConnectionInfo>) -> Result<Self, Close> {
         let header = timeout(ATTACH_TIMEOUT, read_header(io)).await;
         let header =
             header.map_err(|_| Close::new(Code::Expired, format!("sent no `attach` in {ATTACH_TIMEOUT:?}")))?;
@@ -88,7 +90,10 @@ impl Attach {
         if attach.kind != "attach" {
             return Err(invalid("the frame has another type".to_owned()));
         }
-        Ok(Attach { uncertified: attach.uncertified || is_uncertified, ..attach })
+        if info.is_some_and(|info| info.is_foreign) {
+            return Err(Close::new(Code::Unauthenticated, format!("is refused: {OWNER_ONLY}")));
+        }
+        Ok(Attach { uncertified: attach.uncertified || info.is_some_and(|info| info.is_uncertified), ..attach })
     }
 
     /// Its credentials, as a call would carry them.

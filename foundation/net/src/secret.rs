@@ -26,6 +26,7 @@ pub use self::keyring::{read_all, replace_all};
 pub use self::token::Token;
 use crate::log_throttle::LogThrottle;
 use crate::relaying::{origin, set_origin};
+use crate::server::owner::{OTHER_USER, OWNER_ONLY};
 
 const SECRET_BYTES: usize = 32;
 /// The length of the text form: two hex digits per byte.
@@ -36,6 +37,8 @@ pub(crate) const TOKEN_HEADER: &str = "authorization";
 const UNCERTIFIED_HEADER: &str = "rekindle-uncertified";
 /// The problem of such a call, unless it has a worker token.
 pub const NO_CERTIFICATE: &str = "no client certificate, and no worker token";
+/// Marks a call of another user to a server that admits only its owner.
+const FOREIGN_HEADER: &str = "rekindle-foreign";
 /// The prefix of a token in a header.
 const BEARER: &[u8] = b"Bearer ";
 
@@ -245,6 +248,10 @@ pub(crate) fn mark_uncertified(headers: &mut HeaderMap) {
     headers.insert(UNCERTIFIED_HEADER, HeaderValue::from_static("1"));
 }
 
+pub(crate) fn mark_foreign(headers: &mut HeaderMap) {
+    headers.insert(FOREIGN_HEADER, HeaderValue::from_static("1"));
+}
+
 /// Whether a call came over TLS without a client certificate.
 pub fn is_uncertified(headers: &HeaderMap) -> bool {
     headers.contains_key(UNCERTIFIED_HEADER)
@@ -271,7 +278,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Without a secret, every call passes.
+    /// Without a secret, every call passes that the listener has not marked as another user's.
     pub fn new(secret: Option<ClusterSecret>) -> Self {
         Guard { secret, log_throttle: LogThrottle::default() }
     }
@@ -283,6 +290,9 @@ impl Guard {
 
     /// The credential that a call with these headers presents.
     pub fn inspect_headers(&self, headers: &HeaderMap) -> CallCredential {
+        if headers.contains_key(FOREIGN_HEADER) {
+            return CallCredential::Invalid(OTHER_USER);
+        }
         if is_uncertified(headers) {
             let token = headers.get(TOKEN_HEADER).and_then(|it| Token::parse(it.as_bytes().strip_prefix(BEARER)?));
             return token.map_or(CallCredential::Invalid(NO_CERTIFICATE), CallCredential::Token);
@@ -320,6 +330,9 @@ impl Guard {
             CallCredential::Invalid(shown) => shown,
         };
         self.log_rejection(&origin(request), problem);
+        if problem == OTHER_USER {
+            return Err(Status::unauthenticated(OWNER_ONLY));
+        }
         Err(Status::unauthenticated(format!(
             "the call carries {problem}, but this cluster requires its secret: start every node and agent of the \
              cluster with the same --secret-file"

@@ -2,11 +2,13 @@
 //!
 //! * [`descriptors`]: the open file limit, and the share of it that connections may use.
 //! * [`incoming`]: the number of connections, and how soon a new one must send data.
+//! * [`owner`]: which local users a server without a secret admits.
 //! * [`slots`]: which connections stay when there are too many.
 //! * [`request_limits`]: the memory for partly received messages.
 
 pub mod descriptors;
 pub mod incoming;
+pub mod owner;
 pub mod request_limits;
 pub mod slots;
 

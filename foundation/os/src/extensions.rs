@@ -2,10 +2,14 @@
 
 #[cfg(target_os = "linux")]
 mod linux;
+#[cfg(target_os = "linux")]
+mod sockets;
 #[cfg(not(target_os = "linux"))]
 mod substitutes;
 
 #[cfg(target_os = "linux")]
 pub use linux::*;
+#[cfg(target_os = "linux")]
+pub use sockets::*;
 #[cfg(not(target_os = "linux"))]
 pub use substitutes::*;

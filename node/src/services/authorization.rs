@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use rekindle_net::relaying::origin;
 use rekindle_net::secret::{CallCredential, Guard, NO_CERTIFICATE, is_uncertified, same};
+use rekindle_net::server::owner::{OTHER_USER, OWNER_ONLY};
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
@@ -363,6 +364,9 @@ impl Admission {
 const UNKNOWN_TOKEN: &str = "a token that is not known, or was revoked";
 
 fn unauthenticated(shown: &str) -> RequestError {
+    if shown == OTHER_USER {
+        return RequestError::Unauthenticated { message: OWNER_ONLY.to_owned() };
+    }
     let message = format!("this cluster requires authentication, and the call carries {shown}\n{HINT}");
     RequestError::Unauthenticated { message }
 }

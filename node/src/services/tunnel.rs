@@ -37,7 +37,7 @@ async fn connect(
     admission: &Admission,
 ) -> Result<Box<dyn ByteStream>, Close> {
     let connection = ConnectionInfo::of(worker);
-    let attach = Attach::read(worker, connection.as_ref().is_some_and(|it| it.is_uncertified)).await?;
+    let attach = Attach::read(worker, connection.as_ref()).await?;
     let headers = attach.headers();
     // An unknown token passes, because this node may not have applied its creation yet.
     if let CallCredential::Invalid(problem) = admission.guard.inspect_headers(&headers) {

@@ -44,7 +44,7 @@ pub(in crate::apps) async fn serve(
     guard: Guard,
 ) {
     let (frames, outgoing) = mpsc::unbounded_channel();
-    let attach = Attach::read(&mut socket, info.is_uncertified).await;
+    let attach = Attach::read(&mut socket, Some(&info)).await;
     let neighbour = attach.as_ref().ok().and_then(|attach| attach.origin.clone()).and_then(Neighbour::find);
     let opened = attach.and_then(|attach| {
         let (max_steps, editions) = (attach.max_steps, attach.editions.clone());

@@ -10,7 +10,6 @@ use rekindle_console::terminal::output::{Output, shown, tabulate};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_console::views::agent::Row;
 use rekindle_local::workers;
-use rekindle_net::server::descriptors;
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
@@ -202,7 +201,7 @@ fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
     rekindle_os::priority::raise_session();
     let mut config = AgentConfig::new(AgentId(start.name), global.endpoints.clone(), workers::keeper());
     (config.secret, config.transport) = start.trust.settle(global, listener.local_addr()?)?;
-    config.connections = descriptors::connections();
+    config.connections = start.trust.connections(listener.local_addr()?, config.secret.as_ref(), &config.transport);
     config.data_dir = start.data_dir;
     config.blobs = start.blobs;
     config.limits = start.limits.resolve();

@@ -87,11 +87,11 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
     let (secret, transport) = start.trust.settle(global, address)?;
     let monitor = monitoring::listen(start.monitoring.metrics)?;
     let page = start.web.map(|address| start.trust.page(address, secret.as_ref())).transpose()?;
-    let guarded = secret.is_some();
+    let access = start.web.map(|address| start.trust.access(address, secret.as_ref()));
     let run = if start.embedded_workers { block_on_agent } else { block_on };
     run(async {
         let mut config = identify(start, address, secret, transport).await?;
-        config.connections = descriptors::connections();
+        config.connections = start.trust.connections(address, config.secret.as_ref(), &config.transport);
         config.lease_ttl = start.lease_ttl;
         config.embedded_workers = start.embedded_workers;
         config.keep_free = start.keep_free;
@@ -110,7 +110,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         let endpoint = config.peers.get(&config.id).cloned().unwrap_or_default();
         let own_url = page.as_ref().map(|page| web_url(page, &endpoint)).transpose()?;
         config.public_url = start.public_url.clone().or(own_url).unwrap_or_default();
-        let page = page.map(|page| shown(page, &config, guarded, &start.origins)).transpose()?;
+        let page = page.zip(access).map(|(page, access)| shown(page, &config, access, &start.origins)).transpose()?;
         let (cluster, transport) = (config.cluster.clone(), config.transport.clone());
         // Loading the CAs takes time, and recoveries that complete before the export begins have no trace.
         let exporter = traces::Exporter::from_environment(start.otlp.as_deref());
@@ -144,10 +144,10 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
 }
 
 /// Sets up the web UI for this node's cluster.
-fn shown(page: TcpListener, config: &NodeConfig, guarded: bool, origins: &[String]) -> Result<(TcpListener, Site)> {
+fn shown(page: TcpListener, config: &NodeConfig, access: Access, origins: &[String]) -> Result<(TcpListener, Site)> {
     let nodes = Client::connect(config.peers.values().chain(&config.join))?.with_transport(config.transport.clone());
     let callbacks = nodes.clone().with_secret(config.secret.as_ref());
-    let site = Site::new(&page, nodes, Access::Cluster { guarded }, None)?.with_callbacks(callbacks);
+    let site = Site::new(&page, nodes, access, None)?.with_callbacks(callbacks);
     Ok((page, site.with_origins(origins)))
 }
 

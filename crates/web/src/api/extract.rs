@@ -26,8 +26,8 @@ impl FromRequestParts<Arc<Site>> for Caller {
         Err(if status == StatusCode::UNAUTHORIZED {
             ApiError::new(status, UNAUTHENTICATED, "the Authorization header must be `Bearer TOKEN`")
         } else {
-            let message =
-                "the request comes from another site or user, or uses a host name on a cluster without a secret";
+            let message = "the request comes from another site or user, or uses a host name on a cluster without a secret\n\
+                 hint: to admit other users or a proxy, start the cluster with --secret-file";
             ApiError::new(status, FORBIDDEN, message)
         })
     }

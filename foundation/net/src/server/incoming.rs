@@ -24,6 +24,7 @@ use tokio::time::{Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
+use super::owner;
 use super::slots::{PeerKind, Slot, SlotHandle, SlotPool};
 use crate::backoff::Backoff;
 use crate::log_throttle::LogThrottle;
@@ -42,11 +43,13 @@ pub struct ConnectionLimits {
     pub connections: usize,
     /// The time within which a connection must send the HTTP/2 preface.
     pub handshake: Duration,
+    /// The calls of other local users are refused: see [`owner`].
+    pub is_owner_only: bool,
 }
 
 impl Default for ConnectionLimits {
     fn default() -> Self {
-        ConnectionLimits { connections: 8_192, handshake: Duration::from_secs(5) }
+        ConnectionLimits { connections: 8_192, handshake: Duration::from_secs(5), is_owner_only: false }
     }
 }
 
@@ -97,7 +100,7 @@ impl Acceptor {
     async fn next(&mut self) -> Connection {
         loop {
             match self.listener.accept().await {
-                Ok((stream, _)) => {
+                Ok((stream, from)) => {
                     let cut = self.stop.child_token();
                     if let Some((slot, evicted)) = self.slots.take(cut.clone()) {
                         self.on_accepted();
@@ -106,7 +109,9 @@ impl Acceptor {
                                 "the connection limit is reached: unauthenticated connections are closed first"
                             );
                         }
-                        return Connection::new(stream, slot, self.bounds.handshake, cut);
+                        let is_foreign = self.bounds.is_owner_only
+                            && !stream.local_addr().is_ok_and(|to| owner::is_from_owner(from, to));
+                        return Connection { is_foreign, ..Connection::new(stream, slot, self.bounds.handshake, cut) };
                     }
                     drop(stream);
                     let most = self.bounds.connections;
@@ -146,6 +151,7 @@ pub struct Connection {
     preface: Option<PendingPreface>,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
     slot: Slot,
+    is_foreign: bool,
 }
 
 /// The peer address of a call, and the slot of its connection.
@@ -156,6 +162,8 @@ pub struct ConnectionInfo {
     pub(super) slot_handle: SlotHandle,
     /// The connection uses TLS, and the peer has presented no certificate.
     pub is_uncertified: bool,
+    /// The server admits only its owner, and the peer is another user.
+    pub is_foreign: bool,
 }
 
 impl ConnectionInfo {
@@ -187,6 +195,7 @@ impl Connection {
             preface: Some(preface),
             cut: Box::pin(cut.cancelled_owned()),
             slot,
+            is_foreign: false,
         }
     }
 
@@ -210,7 +219,12 @@ impl Connected for Connection {
     type ConnectInfo = ConnectionInfo;
 
     fn connect_info(&self) -> ConnectionInfo {
-        ConnectionInfo { tcp: self.stream.connect_info(), slot_handle: self.slot.slot_handle(), is_uncertified: false }
+        ConnectionInfo {
+            tcp: self.stream.connect_info(),
+            slot_handle: self.slot.slot_handle(),
+            is_uncertified: false,
+            is_foreign: self.is_foreign,
+        }
     }
 }
 

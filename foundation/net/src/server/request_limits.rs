@@ -29,7 +29,7 @@ use tower::Layer;
 
 use super::incoming::ConnectionInfo;
 use super::slots::PeerKind;
-use crate::secret::mark_uncertified;
+use crate::secret::{mark_foreign, mark_uncertified};
 
 /// The compression flag and length that precede every gRPC message.
 const PREFIX_BYTES: usize = 5;
@@ -112,6 +112,9 @@ impl RequestLimitLayer {
     fn admit<B>(&self, request: &mut Request<B>) -> Budget {
         if request.extensions().get::<ConnectionInfo>().is_some_and(|connection| connection.is_uncertified) {
             mark_uncertified(request.headers_mut());
+        }
+        if request.extensions().get::<ConnectionInfo>().is_some_and(|connection| connection.is_foreign) {
+            mark_foreign(request.headers_mut());
         }
         let is_known = (self.is_authenticated)(request.headers());
         if let Some(ConnectionInfo { tcp, slot_handle, .. }) = request.extensions_mut().remove::<ConnectionInfo>() {

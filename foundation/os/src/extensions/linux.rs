@@ -2,9 +2,8 @@
 
 #![allow(clippy::missing_errors_doc, reason = "the errors are those of the system calls")]
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net;
@@ -21,8 +20,6 @@ pub const HAS_THREAD_PRIORITIES: bool = true;
 pub const RECEIVE_FLAGS: RecvFlags = RecvFlags::CMSG_CLOEXEC;
 /// Suppresses `SIGPIPE`.
 pub const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
-
-const SOCKET_TABLE: &str = "/proc/net/tcp";
 
 /// A path that starts the running executable, even if its file has been replaced since, as by an upgrade.
 pub fn executable() -> PathBuf {
@@ -84,50 +81,4 @@ pub fn resident_bytes() -> Option<u64> {
 fn bytes_in(text: &str, name: &str) -> Option<u64> {
     let kib = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next())?;
     Some(kib.parse::<u64>().ok()? << 10)
-}
-
-/// Whether [`connection_owner`] can answer on this host.
-pub fn knows_connection_owners() -> bool {
-    File::open(SOCKET_TABLE).is_ok()
-}
-
-/// The user who owns the client end of a local TCP connection. The kernel's socket table has one line for each end.
-pub fn connection_owner(from: SocketAddr, to: SocketAddr) -> Option<u32> {
-    let table = fs::read_to_string(format!("{SOCKET_TABLE}{}", if from.is_ipv4() { "" } else { "6" })).ok()?;
-    let ends = [table_address(from), table_address(to)];
-    let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let line = lines.find(|fields| fields.get(1..3).is_some_and(|listed| listed == ends))?;
-    line.get(7)?.parse().ok()
-}
-
-/// Native-endian 32-bit words in hexadecimal, then the port.
-fn table_address(address: SocketAddr) -> String {
-    let octets = match address.ip() {
-        IpAddr::V4(ip) => ip.octets().to_vec(),
-        IpAddr::V6(ip) => ip.octets().to_vec(),
-    };
-    let words: Vec<_> =
-        octets.as_chunks::<4>().0.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word))).collect();
-    format!("{}:{:04X}", words.concat(), address.port())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::net::{TcpListener, TcpStream};
-
-    use super::*;
-
-    #[test]
-    fn the_owner_of_a_local_connection_is_found() {
-        assert!(knows_connection_owners());
-        for address in ["127.0.0.1:0", "[::1]:0"] {
-            // Not every machine has both IPv4 and IPv6.
-            let Ok(listener) = TcpListener::bind(address) else { continue };
-            let to = listener.local_addr().expect("an address");
-            let stream = TcpStream::connect(to).expect("connected");
-            let from = stream.local_addr().expect("an address");
-            assert_eq!(connection_owner(from, to), Some(crate::user_id()));
-            assert_eq!(connection_owner(to, to), None);
-        }
-    }
 }

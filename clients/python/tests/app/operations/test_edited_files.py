@@ -1,16 +1,21 @@
-"""Commands that edit an operator's file work for an unprivileged user, and under the operator's own locks."""
+"""What another user of the machine may do, and commands that edit an operator's file, also under the operator's own locks."""
 
+import ctypes
 import fcntl
+import json
 import os
 import shutil
+import socket
+import struct
 import subprocess
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from helpers.sites import PARCELS, Site, new_key
 
-from tools.cluster import TIMEOUT, cli
+from tools.cluster import TIMEOUT, cli, until
 from tools.cluster.commands import binary, environment
 
 NOBODY = 65534
@@ -52,7 +57,7 @@ def test_a_rotation_does_not_take_a_key_from_its_readers(home):
 
 def test_an_operator_continues_the_receipt_of_another(home, tmp_path):
     receipt = home / "receipt.json"
-    with Site(tmp_path / "site") as site:
+    with Site(tmp_path / "site", node_flags=["--insecure"]) as site:
         site.deploy(PARCELS)
         for id in "first", "second":
             site.complete("measure", id, "ada")
@@ -61,6 +66,47 @@ def test_an_operator_continues_the_receipt_of_another(home, tmp_path):
         done = run_as_nobody(home, "session", "erase", "second", "--receipt", receipt, REKINDLE_ENDPOINTS=site.endpoints[0])
     assert done.returncode == 0, done.stderr
     assert all(f'"{id}"' in receipt.read_text() for id in ("first", "second"))
+
+
+def exchange(user, address, request):
+    """Sends bytes through a socket of that user, and returns everything that the server answers."""
+
+    def open_socket():
+        # This changes only the calling thread, and a socket belongs to the user who opens it.
+        ctypes.CDLL(None).setfsuid(user)
+        return socket.socket()
+
+    host, _, port = address.partition(":")
+    with ThreadPoolExecutor(1) as thread, thread.submit(open_socket).result() as connection:
+        connection.settimeout(TIMEOUT)
+        connection.connect((host, int(port)))
+        connection.sendall(request)
+        return connection.makefile("rb").read()
+
+
+def test_a_cluster_without_a_secret_admits_only_its_owner(home, tmp_path):
+    site = Site(tmp_path / "site", agents=())
+    web, agent = site.ports.reserve(), site.ports.reserve()
+    site.node_flags = ["--web", web]
+    with site:
+        site.start_agent(listen=agent)
+        site.wait_for_agent()
+        refused = run_as_nobody(home, "session", "list", REKINDLE_ENDPOINTS=site.endpoints[0])
+        assert refused.returncode != 0 and "admits only the user who started it" in refused.stderr
+
+        def status(user, path):
+            return int(exchange(user, web, f"GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n".encode()).split()[1])
+
+        for path in "/api/v1/sessions", "/api/sessions":
+            assert (status(0, path), status(NOBODY, path)) == (200, 403)
+        link = "/api/v1/callbacks/unknown/" + "0" * 32
+        assert status(NOBODY, link) == status(0, link) != 403
+
+        header = json.dumps({"type": "attach", "agent": "agent"}).encode()
+        attach = struct.pack(">QII", 0, len(header), 0) + header
+        for address in site.endpoints[0], agent:
+            until(lambda address=address: b"speaks worker protocol 0" in exchange(0, address, attach))
+            assert b"admits only the user who started it" in exchange(NOBODY, address, attach)
 
 
 @pytest.mark.parametrize("locked", [".", "key"])
