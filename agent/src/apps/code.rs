@@ -5,6 +5,7 @@
 mod archive;
 mod container;
 mod lease_file;
+mod written;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -72,7 +73,7 @@ impl CodeStore {
         }
         let cache = Cache::open(self.root.as_deref());
         let cache = cache.map_err(|error| io::Error::other(format!("cannot create the code cache: {error}")))?;
-        Ok(self.cache.get_or_init(|| cache))
+        Ok(self.cache.get_or_init(|| cache.keeping(written::has_any)))
     }
 }
 
@@ -159,7 +160,7 @@ impl CodeDir {
             return container::wrap(
                 Launch { command, directory, environment, secrets, mask, limits, may_fork: false },
                 image,
-                &root,
+                (&root, written::releases(&root).filter(|_| prepared.bundle.is_some())),
                 package,
                 lease,
             );
@@ -197,6 +198,15 @@ impl CodeDir {
         let name = (&*format!("bundles-{}", self.spec.app), digest.as_str());
         let entry = cache.entry(name, archive::is_intact, |path, _| archive::unpack(self.bundle()?.as_ref(), path));
         let entry = entry.map_err(|error| io::Error::other(format!("its code bundle cannot be unpacked: {error}")))?;
+        let shadowed = written::adopt(entry.path()).map_err(|error| {
+            io::Error::other(format!("the files of its earlier releases cannot be linked: {error}"))
+        })?;
+        for path in shadowed {
+            self.log(&format!(
+                "`{}` is the file that the app's workers have written, not the uploaded one",
+                path.display()
+            ));
+        }
         Ok(prepared.bundle.insert((entry, digest)).0.path().to_owned())
     }
 

@@ -29,6 +29,8 @@ pub struct Cache {
     /// `None` if this user has no writable directory.
     root: Option<PathBuf>,
     temporary: Option<Arc<TempDir>>,
+    /// Whether an entry's content has data that cannot be built again.
+    is_irreplaceable: fn(&Path) -> bool,
 }
 
 /// A handle to a cache directory, which protects it from deletion until the handle is dropped.
@@ -60,10 +62,20 @@ impl Cache {
     pub fn open(root: Option<&Path>) -> io::Result<Self> {
         if let Some(root) = root {
             rekindle_files::ensure_private_dir(root, &[], Links::Followed)?;
-            return Ok(Cache { root: Some(root.to_owned()), temporary: None });
+            return Ok(Cache::new(Some(root.to_owned()), None));
         }
         let temporary = rekindle_files::temporary_directory("rekindle-code-")?;
-        Ok(Cache { root: Some(temporary.path().to_owned()), temporary: Some(Arc::new(temporary)) })
+        Ok(Cache::new(Some(temporary.path().to_owned()), Some(Arc::new(temporary))))
+    }
+
+    fn new(root: Option<PathBuf>, temporary: Option<Arc<TempDir>>) -> Self {
+        Cache { root, temporary, is_irreplaceable: |_| false }
+    }
+
+    /// Never deletes such content. If it is not intact, `build` gets it as it is.
+    #[must_use]
+    pub fn keeping(self, is_irreplaceable: fn(&Path) -> bool) -> Self {
+        Cache { is_irreplaceable, ..self }
     }
 
     /// `~/.cache/rekindle`, or a cache in the temporary directory if this user cannot write there. Without either, [`Cache::entry`] fails.
@@ -84,8 +96,8 @@ impl Cache {
         };
         let own = parent.map(|parent| parent.join("rekindle")).filter(|root| is_writable(root, Links::Followed));
         match own.or_else(fallback) {
-            Some(root) => Cache { root: Some(root), temporary: None },
-            None => Cache::open(None).unwrap_or(Cache { root: None, temporary: None }),
+            Some(root) => Cache::new(Some(root), None),
+            None => Cache::open(None).unwrap_or(Cache::new(None, None)),
         }
     }
 
@@ -109,7 +121,12 @@ impl Cache {
         let entry = Entry { content, used, _temporary: self.temporary.clone() };
         let building = open_lock(&directory.join("building"))?;
         building.lock()?;
-        if !(ready.exists() && (is_shared || is_intact(&entry.content))) {
+        if ready.exists() && (is_shared || is_intact(&entry.content)) {
+            return Ok(entry);
+        }
+        if ready.exists() && (self.is_irreplaceable)(&entry.content) {
+            build(&entry.content, &building)?;
+        } else {
             ignore_missing(fs::remove_file(&ready))?;
             ignore_missing(fs::remove_dir_all(&entry.content))?;
             fs::create_dir(&entry.content)?;
@@ -137,6 +154,9 @@ impl Cache {
                 let Some(_lock) = File::open(entry.join("used")).ok().filter(|it| it.try_lock().is_ok()) else {
                     continue;
                 };
+                if entry.join("ready").exists() && (self.is_irreplaceable)(&entry.join("content")) {
+                    continue;
+                }
                 let is_old = time.and_then(|time| time.elapsed().ok()).is_some_and(|age| age > UNUSED_TIMEOUT);
                 if spares < SPARE_ENTRIES && !is_old && entry.join("ready").exists() {
                     spares += 1;

@@ -1,9 +1,11 @@
 //! Unpacks a code bundle, and verifies an unpacked one.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use flate2::read::GzDecoder;
@@ -11,6 +13,10 @@ use rekindle_files::format_size;
 use tar::EntryType;
 
 const MAX_UNPACKED_BYTES: u64 = 512 << 20;
+/// A bundle has no times, and `tar` gives its files this one.
+const UNPACKED_MTIME: i64 = 1;
+const CODE_EXTENSIONS: [&str; 10] = ["py", "pyc", "so", "js", "mjs", "cjs", "ts", "mts", "cts", "node"];
+const EXECUTABLE: u32 = 0o100;
 
 /// The path and hash of each file.
 type Index = Vec<(Vec<u8>, [u8; 32])>;
@@ -41,32 +47,66 @@ fn entries<R: Read>(
             EntryType::Symlink | EntryType::Link => return refuse("is a link that leaves its directory"),
             _ => return refuse("is not a regular file"),
         }
-        visit(path, &mut entry)?;
+        visit(path.strip_prefix(".").unwrap_or(&path).to_owned(), &mut entry)?;
     }
     // Read to the end, so that the gzip checksum is verified.
     io::copy(&mut archive.into_inner().take(1 << 20), &mut io::sink()).map(drop)
 }
 
-/// Unpacks a bundle into `directory`, and writes an index of the files' hashes beside it.
+/// The files of an unpacked bundle, with their hashes.
+pub(super) struct Contents(BTreeMap<PathBuf, [u8; 32]>);
+
+impl Contents {
+    /// `None` if no bundle was unpacked in this directory.
+    pub(super) fn of(directory: &Path) -> Option<Self> {
+        let index: Index = postcard::from_bytes(&fs::read(directory.with_extension("index")).ok()?).ok()?;
+        Some(Contents(index.into_iter().map(|(path, hash)| (OsStr::from_bytes(&path).into(), hash)).collect()))
+    }
+
+    /// Whether a worker has created or changed this regular file. A change to the bundle's code counts as damage.
+    pub(super) fn is_written(&self, directory: &Path, path: &Path) -> bool {
+        let Some(expected) = self.0.get(path) else { return true };
+        let file = directory.join(path);
+        let is_touched = file.metadata().is_ok_and(|it| it.mtime() > UNPACKED_MTIME);
+        is_touched && !is_code(&file) && hash(&file).is_ok_and(|found| found != *expected)
+    }
+
+    /// Whether a worker's data has taken the place of one of the bundle's files.
+    fn is_replaced(&self, directory: &Path, path: &Path) -> bool {
+        let file = directory.join(path);
+        self.0.contains_key(path) && file.exists() && (file.is_symlink() || self.is_written(directory, path))
+    }
+}
+
+pub(super) fn is_code(file: &Path) -> bool {
+    CODE_EXTENSIONS.iter().any(|extension| rekindle_files::has_extension(file, extension))
+        || file.metadata().is_ok_and(|it| it.mode() & EXECUTABLE != 0)
+}
+
+/// Unpacks a bundle into `directory`, and writes an index of the files' hashes beside it. The workers' data stays.
 pub(super) fn unpack(bundle: impl Read, directory: &Path) -> io::Result<()> {
-    let mut index: Index = Vec::new();
+    let (earlier, mut index) = (Contents::of(directory), Index::new());
     entries(bundle, |path, entry| {
+        let name = path.as_os_str().as_bytes().to_vec();
+        if let Some(earlier) = earlier.as_ref().filter(|it| it.is_replaced(directory, &path)) {
+            index.push((name, earlier.0[&path]));
+            return Ok(());
+        }
         entry.unpack_in(directory)?;
         if entry.header().entry_type().is_file() {
-            index.push((path.as_os_str().as_bytes().to_vec(), hash(&directory.join(path))?));
+            index.push((name, hash(&directory.join(path))?));
         }
         Ok(())
     })?;
-    fs::write(directory.with_extension("index"), postcard::to_stdvec(&index).map_err(io::Error::other)?)
+    rekindle_files::replace(&directory.with_extension("index"), &postcard::to_stdvec(&index).map_err(io::Error::other)?)
 }
 
-/// Whether the directory still has every file that was unpacked, unchanged.
+/// Whether the directory still has every file that was unpacked, unchanged or with a worker's data.
 pub(super) fn is_intact(directory: &Path) -> bool {
-    let index = fs::read(directory.with_extension("index")).unwrap_or_default();
-    let is_same = |(path, expected): &(Vec<u8>, [u8; 32])| {
-        hash(&directory.join(OsStr::from_bytes(path))).is_ok_and(|found| found == *expected)
-    };
-    postcard::from_bytes::<Index>(&index).is_ok_and(|index| !index.is_empty() && index.iter().all(is_same))
+    let Some(contents) = Contents::of(directory).filter(|contents| !contents.0.is_empty()) else { return false };
+    contents.0.iter().all(|(path, expected)| {
+        hash(&directory.join(path)).is_ok_and(|found| found == *expected) || contents.is_replaced(directory, path)
+    })
 }
 
 fn hash(file: &Path) -> io::Result<[u8; 32]> {
@@ -74,14 +114,14 @@ fn hash(file: &Path) -> io::Result<[u8; 32]> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use flate2::Compression;
     use flate2::write::GzEncoder;
 
     use super::*;
 
     /// Writes the names as they are, which `tar::Builder::append_data` refuses to do for bad ones.
-    fn bundle(entries: &[(&str, Option<&Path>)]) -> Vec<u8> {
+    pub(in crate::apps::code) fn bundle(entries: &[(&str, Option<&Path>)]) -> Vec<u8> {
         let mut builder = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
         for (name, link) in entries {
             let mut header = tar::Header::new_old();

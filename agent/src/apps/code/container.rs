@@ -17,9 +17,15 @@ const CODE_MOUNT: &str = "/rekindle/app";
 const PACKAGE_MOUNT: &str = "/rekindle/python";
 const LEASE_MOUNT: &str = "/rekindle/lease";
 
-/// Wraps a launch in `docker run`. `root` contains the launch's working directory, `package` is the directory of the embedded Python
-/// package, and `lease` is the agent's lease file.
-pub(super) fn wrap(launch: Launch, image: &str, root: &Path, package: &Path, lease: &Path) -> io::Result<Launch> {
+/// Wraps a launch in `docker run`. `root` contains the launch's working directory, and its links lead into `releases`.
+/// `package` is the directory of the embedded Python package, and `lease` is the agent's lease file.
+pub(super) fn wrap(
+    launch: Launch,
+    image: &str,
+    (root, releases): (&Path, Option<&Path>),
+    package: &Path,
+    lease: &Path,
+) -> io::Result<Launch> {
     let docker = SearchPath::new(Path::new("/"), std::env::var_os("PATH").as_deref()).find("docker");
     let docker = docker
         .map_err(|_| io::Error::other(format!("its image {image} needs `docker`, which is not in the agent's PATH")))?;
@@ -44,6 +50,8 @@ pub(super) fn wrap(launch: Launch, image: &str, root: &Path, package: &Path, lea
         // Docker copies the value from its own environment, where the agent sets it when it assigns GPUs.
         "--env=CUDA_VISIBLE_DEVICES".to_owned(),
     ]);
+    let releases = releases.map(Path::canonicalize).transpose()?;
+    command.extend(releases.map(|directory| format!("--volume={0}:{0}", directory.display())));
     command.extend(launch.environment.iter().map(|(name, value)| format!("--env={name}={value}")));
     command.extend(launch.secrets.keys().map(|name| format!("--env={name}")));
     command.extend(limit_flags(&launch.limits));
