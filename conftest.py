@@ -83,6 +83,13 @@ def pytest_collection():
         gc.enable()
 
 
+@pytest.fixture(autouse=True)
+def _own_state_directory(tmp_path_factory, request):
+    # A program that several tests run would otherwise keep the embedded cluster of the first.
+    directory = tmp_path_factory.getbasetemp() / "state" / f"{zlib.crc32(request.node.nodeid.encode()):08x}"
+    os.environ["XDG_STATE_HOME"] = str(directory)
+
+
 @pytest.fixture(scope="session")
 def unavailable():
     """Returns a function that skips a test because the machine lacks something. In CI, the test fails instead."""

@@ -48,6 +48,9 @@ pub(crate) struct Embedded {
     /// For an SDK: stay until standard input has a byte or ends
     #[arg(long, hide = true)]
     pub(crate) for_parent: bool,
+    /// For an SDK: the file of the app, which has the same cluster in every directory
+    #[arg(long, env = "REKINDLE_PROGRAM", hide = true)]
+    pub(crate) program: Option<PathBuf>,
     /// Run the node and the agent until the last user has left
     #[arg(long, hide = true)]
     pub(crate) server: bool,

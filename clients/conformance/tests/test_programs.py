@@ -111,6 +111,18 @@ def test_a_program_exits_although_its_cluster_has_lost_the_grant_of_a_step(langu
         assert_finishes(program)
 
 
+@pytest.mark.parametrize("language", ["typescript", "rust"])
+def test_a_program_has_one_cluster_in_every_directory(language, tmp_path):
+    (tmp_path / "program.js").write_text(NODE)
+    command = ["node", tmp_path / "program.js"] if language == "typescript" else PROGRAMS[language]
+    for directory in tmp_path / "first", tmp_path / "second":
+        directory.mkdir()
+        (directory / "ready").touch()
+        options = {"env": environment(REKINDLE=str(BINARY)), "capture_output": True, "text": True, "timeout": TIMEOUT}
+        done = subprocess.run(command, cwd=directory, **options)
+        assert done.stdout == "done\n" and str(tmp_path / "first/.rekindle") in done.stderr, done.stderr
+
+
 def test_a_rust_worker_needs_no_directory(tmp_path):
     # Unlike directories without permissions, these also stop root.
     directories = ["--chdir=/proc", "HOME=/dev/null/nowhere", "TMPDIR=/dev/null/nowhere", "XDG_CACHE_HOME="]

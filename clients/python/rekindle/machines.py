@@ -56,6 +56,10 @@ class Machine:
         return " or ".join(dict.fromkeys(map(str, self.edges.get(state, ())))) or "return"
 
 
+held_directories: list[str] = []
+"""Those of the embedded clusters that this process uses, where its clients find them."""
+
+
 def find_binary() -> str:
     """Returns the path of the `rekindle` binary.
 

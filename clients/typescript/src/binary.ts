@@ -12,10 +12,10 @@ export class Binary {
   /** Resolves when the process has ended, with the error to throw if that is unexpected. */
   readonly ended: Promise<AppError>;
 
-  constructor(...parameters: string[]) {
+  constructor(parameters: string[], variables: Record<string, string | undefined> = {}) {
     const file = process.env["REKINDLE"] || "rekindle";
     // In its own session it outlives a Ctrl-C, after which the parent may still need it.
-    const child = (this.child = spawn(file, parameters, { detached: true, windowsHide: true }));
+    const child = (this.child = spawn(file, parameters, { env: { ...process.env, ...variables }, detached: true, windowsHide: true }));
     let stderr = "";
     child.stderr.setEncoding("utf8").on("data", (text: string) => (stderr = (stderr + text).slice(-STDERR_CHARACTERS)));
     child.stdin.on("error", () => undefined);

@@ -2,6 +2,7 @@
 
 mod copies;
 pub(crate) mod discovery;
+mod programs;
 mod server;
 
 use std::io::Read;
@@ -22,13 +23,16 @@ use crate::commands::Interrupts;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(args: &Embedded, global: &Global, output: &Output) -> Result<ExitCode> {
-    // A program keeps its sessions in its own directory, whatever has run above it.
+    // A program does not use a cluster only because it runs below that one's directory.
     let root = args.dir.clone().or_else(|| discovery::in_parent().filter(|_| !args.for_parent));
     let directory = SharedDirectory::at(&root.unwrap_or_else(|| DEFAULT_DIRECTORY.into()))?;
     if args.server {
         return server::run(&directory, global);
     }
-    let mut user = directory.join()?;
+    let mut user = match args.program.as_deref().filter(|_| args.for_parent && args.dir.is_none()) {
+        Some(program) => programs::join(program)?,
+        None => directory.join()?,
+    };
     let address = user.ensure_server()?;
     block_on_one_thread(async {
         let mut interrupts = Interrupts::new()?;

@@ -14,6 +14,7 @@ import grpc
 
 from ..durations import Duration, seconds
 from ..errors import InvalidRequest
+from ..machines import held_directories
 
 File = str | os.PathLike[str]
 
@@ -72,8 +73,8 @@ def resolve(
 
 
 def _embedded() -> tuple[list[str], str] | None:
-    """The endpoints and the secret's file of this directory's embedded cluster, while its server holds the lock."""
-    directory = Path(os.environ.get("REKINDLE_DIR") or ".rekindle", "cluster")
+    """The endpoints and the secret's file of this process's or this directory's embedded cluster, while its server holds the lock."""
+    directory = Path(os.environ.get("REKINDLE_DIR") or next(reversed(held_directories), ".rekindle"), "cluster")
     with contextlib.suppress(ImportError, OSError, ValueError), open(directory / "running", "rb") as lock:
         import fcntl
 

@@ -1,4 +1,4 @@
-"""Uses the cluster of the current directory. `rekindle embedded` starts it, shares it and restarts it."""
+"""Uses the program's own cluster. `rekindle embedded` starts it, shares it and restarts it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ..errors import AppError, Unavailable, UsageError
-from ..machines import find_binary
+from ..machines import find_binary, held_directories
 from . import forks
 
 _CREDENTIALS = ("token", "token_file", "secret_file", "tls_dir", "tls_ca")
@@ -27,7 +27,7 @@ class EmbeddedCluster:
     """Holds the cluster through a pipe, which the kernel closes however this process ends."""
 
     @classmethod
-    def unless_configured(cls, client: Mapping[str, Any]) -> EmbeddedCluster | None:
+    def unless_configured(cls, client: Mapping[str, Any], program: str | None) -> EmbeddedCluster | None:
         """Returns None if these arguments of `Client`, or the environment, name a cluster."""
         if client["endpoints"] or os.environ.get("REKINDLE_ENDPOINTS"):
             return None
@@ -35,12 +35,13 @@ class EmbeddedCluster:
             if client[name] or os.environ.get(f"REKINDLE_{name.upper()}"):
                 given = f"`{name}`" if client[name] else f"REKINDLE_{name.upper()}"
                 raise UsageError(f"{given} is set, but no cluster is named\nhint: set REKINDLE_ENDPOINTS")
-        return cls()
+        return cls(program)
 
-    def __init__(self) -> None:
+    def __init__(self, program: str | None) -> None:
         self._has_left = False
+        self._directory: str | None = None
         self._lock = threading.Lock()
-        self._process = _spawn()
+        self._process = _spawn(program=program)
 
     def wait(self) -> dict[str, Any]:
         """Returns the arguments of `Client` once the cluster is ready."""
@@ -51,6 +52,8 @@ class EmbeddedCluster:
         except (ValueError, KeyError, TypeError):
             raise Unavailable(self.leave() or "the embedded cluster did not start") from None
         threading.Thread(target=self._hold, args=[address["directory"]], name="rekindle-embedded", daemon=True).start()
+        self._directory = address["directory"]
+        held_directories.append(address["directory"])
         _announce(address["directory"], address["web"])
         return client
 
@@ -67,6 +70,9 @@ class EmbeddedCluster:
         """If no other process uses the cluster, waits until it has stopped. Returns the command's error message."""
         with self._lock:
             self._has_left = True
+            if self._directory is not None:
+                held_directories.remove(self._directory)
+                self._directory = None
         if self._process.returncode is None:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 _, errors = self._process.communicate(b"\n", _EXIT_TIMEOUT)
@@ -74,10 +80,13 @@ class EmbeddedCluster:
         return ""
 
 
-def _spawn(*flags: str) -> subprocess.Popen[bytes]:
+def _spawn(*flags: str, program: str | None = None) -> subprocess.Popen[bytes]:
     binary = _binary()
     # An empty variable means "unset" here, and the binary would reject it.
     environment = {name: value for name, value in os.environ.items() if value or not name.startswith("REKINDLE_")}
+    # Code from standard input or a notebook has no file.
+    if program and os.path.isfile(program):
+        environment["REKINDLE_PROGRAM"] = program
     try:
         # In its own session it outlives the Ctrl-C after which this process finishes its steps.
         process = subprocess.Popen(

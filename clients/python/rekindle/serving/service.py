@@ -95,7 +95,7 @@ class Serving:
             raise UsageError(f"an attached worker needs grpcio and protobuf\nhint: install `rekindle` for {sys.executable}")
         revision = manifest.describe(self._app, self._options.roles)
         # The cluster starts while gRPC is imported.
-        embedded = EmbeddedCluster.unless_configured(self._options.client)
+        embedded = EmbeddedCluster.unless_configured(self._options.client, self._app.source)
         from .worker import Worker
 
         worker = self._worker = Worker(self._app, self._options, revision, embedded, loop)

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -204,10 +205,18 @@ pub(crate) struct EmbeddedAddress {
     secret_file: PathBuf,
 }
 
+/// The directory of the embedded cluster that this process has joined.
+static JOINED: OnceLock<String> = OnceLock::new();
+
 impl EmbeddedAddress {
-    /// That of this directory's cluster, while its server holds the lock.
+    pub(crate) fn remember(directory: &str) {
+        JOINED.get_or_init(|| directory.to_owned());
+    }
+
+    /// That of this process's or this directory's cluster, while its server holds the lock.
     fn find() -> Option<Self> {
-        let directory = Path::new(variable("DIR").as_deref().unwrap_or(".rekindle")).join("cluster");
+        let root = variable("DIR").or_else(|| JOINED.get().cloned());
+        let directory = Path::new(root.as_deref().unwrap_or(".rekindle")).join("cluster");
         let Err(TryLockError::WouldBlock) = File::open(directory.join("running")).ok()?.try_lock_shared() else {
             return None;
         };

@@ -1,4 +1,4 @@
-//! Uses the cluster of the current directory. `rekindle embedded` starts it, shares it and restarts it.
+//! Uses the program's own cluster. `rekindle embedded` starts it, shares it and restarts it.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -61,6 +61,7 @@ impl Embedded {
                 "REKINDLE_ENDPOINTS is not set, so sessions are kept in {directory} (web UI: {web})"
             ));
         });
+        EmbeddedAddress::remember(&directory);
         Ok((Embedded { directory, ..cluster }, address))
     }
 
@@ -88,6 +89,7 @@ impl Embedded {
     fn spawn(flags: &[&str]) -> Result<Child, Error> {
         let mut command = Command::new(binary());
         command.args(["embedded", "--for-parent", "-o", "json"]).args(flags);
+        command.envs(std::env::current_exe().map(|program| ("REKINDLE_PROGRAM", program)));
         // An empty variable means "unset" here, and the binary would reject it.
         for (name, value) in std::env::vars_os() {
             if value.is_empty() && name.as_encoded_bytes().starts_with(b"REKINDLE_") {

@@ -33,7 +33,7 @@ function hold(binary: Binary, directory: string): () => Promise<void> {
   let hasLeft = false;
   const revive = (): void => {
     if (hasLeft || binary.child.signalCode !== "SIGKILL") return;
-    binary = new Binary(...COMMAND, "--dir", directory);
+    binary = new Binary([...COMMAND, "--dir", directory]);
     binary.child.stdout.resume();
     void binary.ended.then(revive);
   };
@@ -44,9 +44,10 @@ function hold(binary: Binary, directory: string): () => Promise<void> {
   };
 }
 
-export async function joinEmbedded(options: ClientOptions): Promise<{ access: ClientOptions; leave: () => Promise<void> }> {
+/** `program` is the file of the app, which has the same cluster in every directory. */
+export async function joinEmbedded(options: ClientOptions, program: string | undefined): Promise<{ access: ClientOptions; leave: () => Promise<void> }> {
   refuseCredentials(options);
-  const binary = new Binary(...COMMAND);
+  const binary = new Binary(COMMAND, { REKINDLE_PROGRAM: program });
   try {
     const firstLine = new Promise<string>((resolve) => createInterface(binary.child.stdout).once("line", resolve));
     const line = await Promise.race([firstLine, binary.ended]);

@@ -7,6 +7,7 @@ import { Client, type ClientOptions } from "../client/client.js";
 import { resolveSettings } from "../client/settings.js";
 import { milliseconds } from "../durations.js";
 import { UsageError } from "../errors.js";
+import { creatorOf } from "../manifest.js";
 import { Places } from "../worker/transport/places.js";
 import { joinEmbedded } from "./embedded.js";
 import type { RunOptions, ServeOptions } from "./options.js";
@@ -88,7 +89,7 @@ export async function serve(app: App, options: ServeOptions = {}, supervise?: (s
   const places = maxSteps === undefined ? undefined : new Places(maxSteps);
   const graceMs = milliseconds(grace);
   const request = { ...describe(app, version || "default", roles), run };
-  const embedded = endpoints === undefined && !process.env["REKINDLE_ENDPOINTS"] ? await joinEmbedded(options) : undefined;
+  const embedded = endpoints === undefined && !process.env["REKINDLE_ENDPOINTS"] ? await joinEmbedded(options, creatorOf(app.origin)) : undefined;
   const access = { timeout, ...(embedded?.access ?? { endpoints, token, tokenFile, secretFile, tlsDir }) };
   let service: Service | undefined;
   const stop = async (): Promise<void> => {

@@ -56,7 +56,7 @@ export interface Frame<Header> {
 
 /** One process, which directs all runs of a test. */
 export class Cluster {
-  readonly #binary = new Binary("stand-in", "search");
+  readonly #binary = new Binary(["stand-in", "search"]);
   readonly send = frameWriter<object>(this.#binary.child.stdin);
   readonly #batches: Frame<Directive | ToWorker>[][] = [];
   #arrival = new Answer<void>();

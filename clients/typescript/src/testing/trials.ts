@@ -46,7 +46,7 @@ export class ReplayMismatch extends RekindleError {
 export async function replay(app: App, path: string, { state, check = true }: ReplayOptions = {}): Promise<ReplayReport> {
   const files = statSync(path, { throwIfNoEntry: false })?.isFile() ? [path] : filesIn(path);
   if (files.length === 0) throw new UsageError(`${path} has no exported sessions\nhint: \`rekindle session export\` writes them`);
-  const binary = new Binary("stand-in", "replay");
+  const binary = new Binary(["stand-in", "replay"]);
   const { stdout, stdin } = binary.child;
   const farewell = await serveTrials(app.parent ?? app, stdout, stdin, { files, state }).finally(() => binary.stop());
   if (farewell === undefined) throw await binary.ended;

@@ -36,6 +36,8 @@ class Services:
         from programs.served import app
 
         os.environ["REKINDLE"] = self._cluster.options.rekindle
+        # The program would otherwise keep the cluster of an earlier measurement.
+        os.environ["REKINDLE_DIR"] = os.path.abspath(".rekindle")
         known = set(psutil.Process().children(recursive=True))
         endpoints = None if where == "embedded" else await self._cluster.endpoints()
         client = await self._blocks.enter_async_context(app.serve(endpoints=endpoints))
