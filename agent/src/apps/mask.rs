@@ -1,4 +1,5 @@
-//! Masks the values of an app's secrets in everything that a worker sends, before the engine or a log sees it.
+//! Masks the values of an app's secrets in everything that a worker sends, before the engine or a log sees it. In what it prints, the
+//! environment's other credentials are masked too; the SDKs do that for their frames.
 //!
 //! Invariant: a masked body keeps its length, on which credit and the SDKs' encodings depend, and JSON stays JSON.
 
@@ -9,7 +10,7 @@ use std::path::Path;
 use bytes::Bytes;
 use rekindle_launch::python::Variables;
 use rekindle_processes::launcher::secrets;
-use rekindle_processes::log::secrets::{MIN_FRAGMENT_BYTES, Secrets, spellings};
+use rekindle_processes::log::secrets::{MIN_FRAGMENT_BYTES, Secrets, credentials, spellings};
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
@@ -59,7 +60,11 @@ impl Mask {
                 all.extend(value.ok().filter(|value| !value.is_empty()).map(|value| (name.clone(), value)));
             }
         }
-        Ok((own, Mask::new(all)))
+        let inherited =
+            std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let credentials =
+            inherited.chain(spec.environment.clone()).flat_map(|(name, value)| credentials(&name, &value));
+        Ok((own, Mask::new(all, credentials.collect())))
     }
 
     /// The variables in which a worker may find secrets, separated by commas. The SDK masks them in what bypasses the agent.
@@ -74,8 +79,8 @@ impl Mask {
         Vec::from_iter(names).join(",")
     }
 
-    /// Builds a mask from pairs of a variable name and its secret value.
-    fn new(secrets: Vec<(String, String)>) -> Self {
+    /// Builds a mask from pairs of a variable name and its secret value. The undeclared `credentials` are masked only in text.
+    fn new(secrets: Vec<(String, String)>, credentials: Vec<String>) -> Self {
         let mut patterns = Vec::new();
         for (variable, value) in &secrets {
             let [_, escaped @ ..] = spellings(value);
@@ -85,7 +90,7 @@ impl Mask {
                 }
             }
         }
-        let values: Vec<String> = secrets.into_iter().map(|(_, value)| value).collect();
+        let values: Vec<String> = secrets.into_iter().map(|(_, value)| value).chain(credentials).collect();
         Mask { texts: Secrets::new(&values), patterns }
     }
 
@@ -230,7 +235,7 @@ mod tests {
     use super::*;
 
     fn mask(value: &str) -> Mask {
-        Mask::new(vec![("TOKEN".to_owned(), value.to_owned())])
+        Mask::new(vec![("TOKEN".to_owned(), value.to_owned())], Vec::new())
     }
 
     fn masked(mask: &Mask, header: Value, body: &[u8]) -> Vec<(Value, Vec<u8>)> {

@@ -3,6 +3,7 @@
 mod calls;
 mod codec;
 mod from_agent;
+mod masking;
 mod outbox;
 mod start;
 mod to_agent;

@@ -4,8 +4,6 @@ import { inspect } from "node:util";
 
 const SUMMARY_CHARACTERS = 1000;
 const STACK_CHARACTERS = 8000;
-const RECOGNISABLE_CHARACTERS = 4;
-const MASK = "***";
 
 /** For a recorded error that has come back as an ancestor of its class: the names of its classes, the most derived first. */
 export const originalClasses = new WeakMap<object, readonly string[]>();
@@ -37,18 +35,4 @@ export function traceback(error: unknown): string {
   const { REKINDLE_CODE_ROOT: copy, REKINDLE_DEV_ROOT: project } = process.env;
   const text = inspect(error);
   return (copy && project ? text.split(copy).join(project) : text).slice(0, STACK_CHARACTERS);
-}
-
-/** Removes the role's secrets from a name or a `summary` that does not pass through the agent. */
-export function maskSecrets(text: string): string {
-  const values = (process.env["REKINDLE_SECRET_NAMES"] ?? "").split(",").map((name) => process.env[name]?.trim() ?? "");
-  const spellings = values.filter(Boolean).flatMap((value) => [value, value.replace(/\s+/g, " "), encodeURIComponent(value)]);
-  return spellings.sort((a, b) => b.length - a.length).reduce(mask, text);
-}
-
-function mask(text: string, secret: string): string {
-  const masked = text.replaceAll(secret, MASK);
-  // The limit of a summary may have cut the secret.
-  const start = masked.lastIndexOf(secret.slice(0, RECOGNISABLE_CHARACTERS));
-  return start >= 0 && secret.startsWith(masked.slice(start)) ? masked.slice(0, start) + MASK : masked;
 }

@@ -17,6 +17,22 @@ pub const MIN_FRAGMENT_BYTES: usize = 6;
 /// The characters that are percent-encoded in a URL (RFC 3986, section 2.3).
 const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
+const MIN_CREDENTIAL_BYTES: usize = 8;
+const CREDENTIAL_WORDS: [&str; 5] = ["KEY", "TOKEN", "SECRET", "PASSWORD", "AUTHORIZATION"];
+const LOCATION_ENDINGS: [&str; 5] = ["_FILE", "_PATH", "_DIR", "_NAME", "_NAMES"];
+
+/// The credentials in a variable that is not declared as a secret: its value, or the password of a URL. The SDKs have the same rule.
+pub fn credentials(name: &str, value: &str) -> Vec<String> {
+    let name = name.to_ascii_uppercase();
+    let mut words = name.split(|it: char| !it.is_ascii_alphabetic()).map(|word| word.trim_end_matches('S'));
+    let is_named = words.any(|word| CREDENTIAL_WORDS.iter().any(|it| word.ends_with(it)))
+        && !LOCATION_ENDINGS.iter().any(|it| name.ends_with(it));
+    let is_whole = is_named || value.starts_with("sk-") || value.starts_with("sk_");
+    let password = || Some(value.split_once("://")?.1.split('/').next()?.rsplit_once('@')?.0.split_once(':')?.1);
+    let found = is_whole.then(|| value.trim().trim_start_matches("Bearer ")).into_iter().chain(password());
+    found.filter(|it| it.len() >= MIN_CREDENTIAL_BYTES).map(str::to_owned).collect()
+}
+
 #[derive(Default)]
 pub struct Secrets {
     /// The spellings of the secrets, longest first because one may contain another.

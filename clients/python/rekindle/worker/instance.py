@@ -16,6 +16,7 @@ from ..codecs import Body, Encoded, failures
 from ..codecs.fields import LOSS_PREFIX, ClassChanged, accepted_losses
 from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, child_error, summary, terminal_error
+from ..masking import masked
 from ..roles import Role
 from .diagnostics import mistakes
 from .released import hash_order
@@ -496,7 +497,7 @@ class Instance:
 
     def _send_done(self, result: Encoded, error: str | None) -> None:
         compensations = "true" if self.steps.compensations else "false"
-        failure = "" if error is None else f',"error":{quote(error)}'
+        failure = "" if error is None else f',"error":{quote(masked(error))}'
         self.link.write(
             f'{{"type":"done","content_type":"{result[0]}","compensations":{compensations}{failure}}}', result[1]
         )
@@ -509,19 +510,19 @@ class Instance:
 
     def _fail(self, error: BaseException) -> None:
         self._report(error)
-        header = json.dumps({"type": "failed", "error": summary(error), "traceback": failures.format_traceback(error)})
+        header = _failed(error)
         self.link.write(header)
         self._leave(header)
 
     def _diverge(self, cause: str) -> None:
         """Stops a replay that would differ from the recorded run, in a way that the role cannot catch."""
-        header = json.dumps({"type": "failed", "error": cause, "traceback": "", "diverged": True})
+        header = json.dumps({"type": "failed", "error": masked(cause), "traceback": "", "diverged": True})
         self.link.write(header)
         self._abort(is_abandoned=True, failure=header)
 
     def _crash(self, error: BaseException) -> None:
         self._report(error)
-        header = json.dumps({"type": "failed", "error": summary(error), "traceback": failures.format_traceback(error)})
+        header = _failed(error)
         self.link.write(header)
         self._abort(is_abandoned=False, failure=header)
 
@@ -604,3 +605,8 @@ class Instance:
             await stragglers.wait(self.steps.attempts.stragglers, self._has_crashed)
         self.link.write('{"type":"aborted"}', always=True)
         self._leave(failure)
+
+
+def _failed(error: BaseException) -> str:
+    traceback = masked(failures.format_traceback(error))
+    return json.dumps({"type": "failed", "error": masked(summary(error)), "traceback": traceback})

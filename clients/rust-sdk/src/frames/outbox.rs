@@ -6,6 +6,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt, BufWriter};
 use tokio::sync::mpsc;
 
 use super::codec::{self, BUFFER_BYTES};
+use super::masking;
 use super::to_agent::ToAgent;
 use crate::payload::Payload;
 
@@ -60,7 +61,8 @@ impl Port {
         self.write_with(kind, Payload::default());
     }
 
-    pub(crate) fn write_with(&self, kind: ToAgent, payload: Payload) {
+    pub(crate) fn write_with(&self, mut kind: ToAgent, payload: Payload) {
+        masking::mask_frame(&mut kind, &payload);
         // The reader notices the end of the connection.
         let _ = self.outbox.0.send((self.instance, kind, payload));
     }

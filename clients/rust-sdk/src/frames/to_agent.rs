@@ -58,6 +58,9 @@ pub(crate) enum ToAgent {
         request: u64,
         outcome: Outcome,
         error: Option<String>,
+        /// Shown in place of a result that has a credential.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        preview: Option<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         failure: Option<Facts>,
         #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -159,7 +159,7 @@ impl Attempt {
         }
         let outcome = failure.map_or(Outcome::Ok, |facts| this.released_outcome(facts));
         let unkeyed = failure.is_none() && this.is_unkeyed();
-        let complete = ToAgent::Complete { request: this.request, outcome, error, failure, unkeyed };
+        let complete = ToAgent::Complete { request: this.request, outcome, error, preview: None, failure, unkeyed };
         match &this.grant {
             Some(grant) => grant.complete(complete, payload),
             None => this.port.write_with(complete, payload),

@@ -11,6 +11,7 @@ from zlib import crc32
 
 from ...codecs import Body, exact, failures
 from ...errors import PayloadError
+from ...masking import masked
 from ...retry import ON_REQUEST, Retry
 from .. import undo
 from ..released import swaps
@@ -312,7 +313,7 @@ class Step:
                 self._description = self._describe_call(has_digest)
                 fields += self._description
         if run.resources.settings.get("record_arguments", True):
-            fields += f',"preview":{quote(previews.arguments(call.function, call.arguments, call.keywords, call.has_small_arguments))}'
+            fields += f',"preview":{quote(masked(previews.arguments(call.function, call.arguments, call.keywords, call.has_small_arguments)))}'
         arguments = (fingerprint(call.function, call.arguments, call.keywords),) if "replica" in run.start and not body else body
         self._enter("requested", run.request("step", fields, arguments, caller))
         holdback = run.link.holdback

@@ -8,6 +8,7 @@ import json
 from typing import Any
 
 from ...errors import leaves, summary
+from ...masking import masked
 from ..replay.run import RoleRun
 from ..replay.tasks import RoleTask
 from ..steps.step import StepTable
@@ -52,7 +53,7 @@ class Stop:
         names = {id(error): name for error, name in raised}
         found = {names.get(id(it), "cleanup"): it for error in errors for it in leaves(error) if isinstance(it, Exception)}
         for name, error in sorted(found.items(), key=lambda item: item[0]):
-            self._run.link.write(json.dumps({"type": "omitted", "name": name, "error": summary(error)}))
+            self._run.link.write(json.dumps({"type": "omitted", "name": name, "error": masked(summary(error))}))
 
 
 async def end_tasks(run: RoleRun, steps: StepTable, reason: str | None) -> None:

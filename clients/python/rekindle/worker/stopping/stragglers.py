@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from ... import codecs
 from ...codecs import Encoded, exact
 from ...errors import Aborted, PayloadError, summary
+from ...masking import masked
 from ..steps import current_attempt
 from ..transport import Header
 from ..transport.grant import Send
@@ -91,7 +92,7 @@ class Straggler:
         self._report(send, id, value)
         while "after_ms" in (answer := await _answer(id)):
             error = await self._try(undo, answer["after_ms"] / 1000, call.origin or call.key, answer["execution"])
-            send(json.dumps({"type": "undid", "id": id, "error": error}), ())
+            send(json.dumps({"type": "undid", "id": id, "error": error and masked(error)}), ())
             if error is None:
                 break
         return not answer.get("retry")

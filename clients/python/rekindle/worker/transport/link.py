@@ -12,6 +12,7 @@ from typing import NoReturn
 from ... import codecs
 from ...codecs.envelope import Body, Encoded, Part
 from ...errors import Aborted
+from ...masking import masked
 from . import Header, real_time
 from .grant import Send
 from .holdback import Holdback
@@ -143,7 +144,7 @@ class Link:
 
     def log(self, level: str, text: str) -> None:
         """Adds a line to the session's log."""
-        self.write(f'{{"type":"log","level":{quote(level)},"text":{quote(text[:_LOG_CHARACTERS])}}}')
+        self.write(f'{{"type":"log","level":{quote(level)},"text":{quote(masked(text[:_LOG_CHARACTERS]))}}}')
 
     def warn(self, text: str) -> None:
         """Logs a warning. If the session no longer listens, it goes to the agent's log."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date, time, timedelta
 from enum import Enum
 from functools import lru_cache, partial
@@ -17,8 +17,12 @@ from itertools import repeat
 from json.encoder import encode_basestring as quote
 from typing import Any
 
+from ...masking import masked
+
 _CHARACTERS = 600
 _TEXT_CHARACTERS = 200
+# More than the agent shows of a result.
+_JSON_BYTES = 1100
 _DEPTH = 6
 _BRACKETS = ((deque, "[]"), (tuple, "()"), (set, "{}"), (frozenset, "{}"))
 _PRINTED_MODULES = frozenset(("uuid", "decimal", "fractions", "pathlib", "ipaddress"))
@@ -42,11 +46,14 @@ def failure(function: Callable[..., Any], error: BaseException | None) -> BaseEx
     return error
 
 
-def outcome(function: Callable[..., Any], result: Any, is_json: bool) -> str:
-    """Describes the result of a step. Empty if the agent can do that."""
+def outcome(function: Callable[..., Any], result: Any, json: Sequence[Any] | None) -> str:
+    """Describes the result of a step. Empty if the agent can do that from the parts of its `json`."""
     if isinstance(owner := getattr(function, "__self__", None), Described) and owner._end_preview:
-        return owner._end_preview
-    return "" if is_json else value(result)
+        return masked(owner._end_preview)
+    if json is None:
+        return masked(value(result))
+    text = str(json[0][:_JSON_BYTES], "utf-8", "ignore") if json else ""
+    return "" if (hidden := masked(text)) == text else hidden
 
 
 def arguments(function: Callable[..., Any], positional: tuple[Any, ...], keywords: Mapping[str, Any], are_small: bool = False) -> str:

@@ -125,6 +125,62 @@ def test_a_killed_program_leaves_nothing_running_and_continues(project):
     assert project.json("session", "show", "order-1")["status"] == "completed"
 
 
+def test_a_script_has_one_cluster_in_every_directory(project):
+    project.write(f"""
+        {RUN}
+        with app.serve(), rekindle.Client() as client: print(client.session("order-1").result())
+    """)
+    del project.environment["REKINDLE_DIR"]
+    first, second, used = (project.cwd / name for name in ("first", "second", "used"))
+    for directory in first, second, used / ".rekindle/cluster":
+        directory.mkdir(parents=True)
+
+    def run_in(directory, status=0, **variables):
+        project.prefix = ["env", f"--chdir={directory}"]
+        return finish(project.python(project.cwd / "app.py", **variables), status=status)
+
+    assert run_in(first)[0] == run_in(second)[0] == "abc\nabc\n"
+    assert (first / "effects").read_text().split() == list("abc") and not os.listdir(second)
+    assert "hint: set REKINDLE_DIR" in run_in(used, status=1)[1]
+
+    # An earlier release has left no record, but a cluster beside the script.
+    (first / ".rekindle").rename(project.cwd / ".rekindle")
+    assert run_in(second)[0] == "abc\nabc\n" and not os.listdir(second)
+
+
+def test_a_credential_is_masked_for_people_but_not_for_code(project):
+    project.write("""
+        import logging
+        KEY = os.environ["MAIL_API_KEY"] = "0a1b2c3d4e5f6g7h"
+
+        @rekindle.step
+        def load(): return {"key": KEY}
+
+        @rekindle.step
+        def send(key, padded):
+            logging.warning("sending with %s", key)
+            raise ValueError(f"{key} is not valid")
+
+        @app.workflow
+        async def mail(ctx):
+            key = (await load())["key"]
+            try:
+                await send(key, "." * 190 + key)
+            except ValueError as error:
+                raise rekindle.TerminalError(f"{key == KEY and KEY in str(error)} for {key}")
+
+        try:
+            app.run(mail, id="mail")
+        except rekindle.SessionFailed as error:
+            print(error)
+    """)
+    assert "True for ***" in finish(project.python())[0]
+    project.environment.pop("REKINDLE_ENDPOINTS", None)
+    commands = ["show", "mail", "--steps"], ["logs", "mail"]
+    shown = "".join(project.cli("session", *command, "-o", "json").stdout for command in commands)
+    assert "sending with ***" in shown and "*** is not valid" in shown and "0a1b2c" not in shown
+
+
 def test_a_directory_of_a_newer_release_is_refused_with_its_level(project):
     project.write(RUN)
     finish(project.python())

@@ -5,7 +5,7 @@
  * once, and only marks its start. A step has a span for each attempt that runs, so a replay emits none.
  */
 
-import { maskSecrets } from "../../describe.js";
+import { maskPreview, maskSecrets } from "../../masking.js";
 import { unixMs } from "../../real-time.js";
 import { type Api, type Span, type SpanContext, type SpanOptions, type TraceHeaders, traceHeaders } from "../../tracing.js";
 import { ANSWERS, type Outcome, type Start } from "../transport/frames.js";
@@ -75,7 +75,7 @@ export class RoleSpans {
 
   /** Must be called in the scope in which the role called the step. */
   startAttempt(step: string, attempt: number): AttemptSpan {
-    const name = maskSecrets(step);
+    const name = maskPreview(step);
     const { api } = this;
     const attributes = { ...this.#attributes, "rekindle.step": name, "rekindle.step.attempt": attempt };
     const span = api.trace.getTracer("rekindle").startSpan(`step ${name}`, { attributes }, this.#within(this.#parent()));

@@ -30,7 +30,7 @@ import { causeOf, releasedOutcome } from "./misses.js";
 import { Observation } from "./observation.js";
 import { checkNestedLimit } from "./nested-limits.js";
 import type { StepPlan } from "./plan.js";
-import { preview } from "./previews.js";
+import { maskedJson, preview } from "./previews.js";
 import { Pulse } from "./pulse.js";
 import { type Ambient, scope } from "./scope.js";
 import { SIGNAL_DELAY_MS, diedOfSignal } from "./shutdown.js";
@@ -480,7 +480,7 @@ export class RunningAttempt implements Running {
     const variable = outcome === "ok" ? this.#changedVariable?.() : undefined;
     const payload = { contentType: contentType + (variable ? CHANGED + variable.slice(0, 48) : ""), body };
     if (outcome === "ok") payload.contentType += this.#describeUndo();
-    const shown = value === undefined || payload.contentType === JSON_TYPE ? undefined : preview([value]);
+    const shown = value === undefined ? undefined : payload.contentType === JSON_TYPE ? maskedJson(body) : preview([value]);
     const unkeyed = outcome === "ok" && this.#isUnkeyed ? ({ unkeyed: true } as const) : {};
     (this.grant ?? this.instance.link).write({ type: "complete", request: this.request, outcome, error, preview: shown, failure, ...unkeyed }, payload);
   }

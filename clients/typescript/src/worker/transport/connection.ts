@@ -3,11 +3,13 @@
 import type { Readable } from "node:stream";
 
 import { NO_VALUE } from "../../codecs/envelope.js";
+import { maskPreview, maskSecrets } from "../../masking.js";
 import { steadyMs } from "../../real-time.js";
 import { whenBlocked } from "./answer.js";
 import type { FromWorker, Receive, ToWorker, Write } from "./frames.js";
 
 export const PREFIX_BYTES = 16;
+const TEXT_KEYS = ["error", "traceback", "text"] as const;
 const LARGE_BYTES = 64 << 10;
 /** A role that computes between its sends may not block for a long time. */
 const MAX_BATCH_MS = 5;
@@ -65,13 +67,23 @@ export function frameWriter<Header extends object = FromWorker>(socket: { write(
 
 /** Encodes a frame up to its body. */
 export function frameHead(instance: bigint, header: object, bodyBytes = 0): Buffer {
-  const json = stringify(header);
+  const json = stringify(withoutSecrets(header));
   const head = Buffer.allocUnsafe(PREFIX_BYTES + Buffer.byteLength(json));
   head.writeBigUInt64BE(instance, 0);
   head.writeUInt32BE(head.length - PREFIX_BYTES, 8);
   head.writeUInt32BE(bodyBytes, 12);
   head.write(json, PREFIX_BYTES);
   return head;
+}
+
+/** Masks the keys that only people read. The error of a `reply` is the answer to a client. */
+function withoutSecrets(header: { type?: string; preview?: string; error?: string; traceback?: string; text?: string }): object {
+  if (header.preview !== undefined) header = { ...header, preview: maskPreview(header.preview) };
+  for (const key of TEXT_KEYS) {
+    const text = header[key];
+    if (typeof text === "string" && header.type !== "reply") header = { ...header, [key]: maskSecrets(text) };
+  }
+  return header;
 }
 
 /** The agent rejects lone surrogates, so they are replaced. */

@@ -1,4 +1,5 @@
 import type { Payload } from "../../codecs/envelope.js";
+import { maskSecrets } from "../../masking.js";
 import { whenBlocked } from "./answer.js";
 import { CLOCK_MEMO, type FromWorker, type Write } from "./frames.js";
 import { Holdback } from "./holdback.js";
@@ -47,7 +48,7 @@ export class Link {
   /** Adds a line to the session's log, or to the agent's if the instance has ended. */
   log(level: string, text: string): void {
     const line = text.slice(0, LOG_CHARACTERS);
-    if (!this.#isOpen) process.stderr.write(`${level}: ${this.session}: ${line}\n`);
+    if (!this.#isOpen) process.stderr.write(`${level}: ${this.session}: ${maskSecrets(line)}\n`);
     else this.write({ type: "log", level, text: line });
   }
 
