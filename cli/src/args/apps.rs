@@ -18,6 +18,9 @@ use super::{Sizes, variable};
 pub(crate) struct Deploy {
     #[command(flatten)]
     pub(crate) app: AppSource,
+    /// Drop a variable that an earlier --env has set; may be repeated. All others are kept
+    #[arg(long, value_name = "NAME")]
+    pub(crate) unset_env: Vec<String>,
     /// Deploy nothing; replay the app's unfinished sessions against the new code, without running a step, and print those that could
     /// not be upgraded. The exit status is 1 if there are any
     #[arg(long)]
@@ -181,9 +184,15 @@ pub(crate) struct SessionFilter {
     /// Only sessions that started within this time, such as 2h, or since this UTC time, such as 2030-01-31T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = past_ms)]
     pub(crate) since: Option<u64>,
-    /// Only sessions that started longer ago than this, such as 30d, or before this UTC time
+    /// Only sessions that started longer ago than this, such as 30d, or before this UTC time. For `delete`, they must also have ended by then
     #[arg(long, value_name = "TIME", value_parser = past_ms)]
     pub(crate) until: Option<u64>,
+    /// Only sessions that ended within this time, or since this UTC time
+    #[arg(long, value_name = "TIME", value_parser = past_ms)]
+    pub(crate) ended_since: Option<u64>,
+    /// Only sessions that ended longer ago than this, or before this UTC time
+    #[arg(long, value_name = "TIME", value_parser = past_ms)]
+    pub(crate) ended_until: Option<u64>,
     /// Maximum number of app sessions, newest first [default: 100 for `list`, otherwise all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) limit: Option<u32>,

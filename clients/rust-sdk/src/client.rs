@@ -167,6 +167,18 @@ impl Filter {
         self
     }
 
+    /// Only sessions that ended at or after this time.
+    pub fn ended_since(mut self, time: SystemTime) -> Self {
+        self.0.ended_since_ms = milliseconds(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()).max(1);
+        self
+    }
+
+    /// Only sessions that ended before this time.
+    pub fn ended_until(mut self, time: SystemTime) -> Self {
+        self.0.ended_until_ms = milliseconds(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()).max(1);
+        self
+    }
+
     /// How many sessions one request fetches: at most 1,000. Default: 100.
     pub fn page_size(mut self, sessions: u32) -> Self {
         self.0.limit = sessions;
@@ -238,8 +250,12 @@ impl Client {
             async move {
                 let Some(request) = request else { return Ok::<_, Error>(None) };
                 let mut page = attempts.call(&request, |mut api, it| async move { api.list(it).await }).await?;
-                // An older node ignores the end of the range.
-                page.sessions.retain(|session| request.until_ms == 0 || session.started_ms < request.until_ms);
+                // An older node ignores some limits of time.
+                page.sessions.retain(|session| {
+                    (request.until_ms == 0 || session.started_ms < request.until_ms)
+                        && session.finished_ms >= request.ended_since_ms
+                        && (request.ended_until_ms == 0 || (1..request.ended_until_ms).contains(&session.finished_ms))
+                });
                 let page_token = Some(page.next_page_token).filter(|token| !token.is_empty());
                 let next = page_token.map(|page_token| v1::AppListRequest { page_token, ..request });
                 Ok(Some((stream::iter(page.sessions).map(SessionInfo::try_from), next)))

@@ -16,6 +16,7 @@ pub mod rollbacks;
 pub mod snapshot;
 pub mod target;
 pub mod timeline;
+pub mod variables;
 pub mod verdicts;
 pub mod views;
 

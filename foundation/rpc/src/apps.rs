@@ -124,7 +124,14 @@ impl Client {
 
     /// The schemas of an app's latest revision as JSON, or nothing.
     pub async fn app_schemas(&self, app: &str) -> Result<String, ClientError> {
-        Ok(self.call_apps(None, v1::AppInterfaceRequest { app: app.to_owned() }, rpc!(interface)).await?.schemas)
+        let request = v1::AppInterfaceRequest { app: app.to_owned(), with_environment: false };
+        Ok(self.call_apps(None, request, rpc!(interface)).await?.schemas)
+    }
+
+    /// The variables of an app's last deployment. Empty for a caller that may not deploy it.
+    pub async fn app_environment(&self, app: &str) -> Result<Vec<(String, String)>, ClientError> {
+        let request = v1::AppInterfaceRequest { app: app.to_owned(), with_environment: true };
+        Ok(self.call_apps(None, request, rpc!(interface)).await?.environment.into_iter().collect())
     }
 
     /// The recovery table of a revision; of the latest if `revision` is 0.
@@ -178,8 +185,8 @@ impl Client {
     pub async fn list_app_sessions(&self, request: v1::AppListRequest) -> Result<v1::AppListReply, ClientError> {
         let mut page: v1::AppListReply =
             self.call_apps_within(TRANSFER_TIMEOUT, None, request.clone(), rpc!(list)).await?;
-        // An older node ignores the end of the range.
-        page.sessions.retain(|session| request.is_early_enough(session.started_ms));
+        // An older node ignores some limits of time.
+        page.sessions.retain(|session| request.covers_times(session.started_ms, session.finished_ms));
         Ok(page)
     }
 

@@ -37,8 +37,8 @@ impl Client {
         let request = v1::ListSessionsRequest { stale: false, apps: Some(apps.clone()) };
         let mut reply = self.read(false, request, rpc!(list_sessions)).await?;
         if let Some(page) = &mut reply.apps {
-            // An older node ignores the end of the range.
-            page.sessions.retain(|session| apps.is_early_enough(session.started_ms));
+            // An older node ignores some limits of time.
+            page.sessions.retain(|session| apps.covers_times(session.started_ms, session.finished_ms));
         } else {
             // An older node has ignored the field.
             reply.sessions.retain(|_| !apps.is_only_for_apps());

@@ -45,9 +45,16 @@ impl v1::AppListRequest {
             || self.orphaned
     }
 
-    /// Whether a session that started at this time precedes `until_ms`.
-    pub fn is_early_enough(&self, started_ms: u64) -> bool {
-        self.until_ms == 0 || started_ms < self.until_ms
+    /// Whether a session's start and end are in the requested ranges. `ended_ms` is 0 if it is unfinished.
+    pub fn covers_times(&self, started_ms: u64, ended_ms: u64) -> bool {
+        let is_within = |time: u64, since: u64, until: u64| since <= time && (until == 0 || time < until);
+        is_within(started_ms, self.since_ms, self.until_ms)
+            && (!self.needs_end() || (ended_ms > 0 && is_within(ended_ms, self.ended_since_ms, self.ended_until_ms)))
+    }
+
+    /// Whether it filters by the time of the end.
+    pub fn needs_end(&self) -> bool {
+        self.ended_since_ms > 0 || self.ended_until_ms > 0
     }
 }
 

@@ -8,6 +8,7 @@ use anyhow::{Result, anyhow};
 use rekindle_console::apps::app_file::{self, AppFile};
 use rekindle_console::apps::lint::Lint;
 use rekindle_console::apps::target::Target;
+use rekindle_console::apps::variables;
 use rekindle_console::terminal::output::{Output, shown};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::status::NO_BLOB_STORE;
@@ -27,9 +28,10 @@ const STORE_HINT: &str = "hint: if every agent has the same `--blobs URL`, the l
 pub(crate) fn run(args: &Deploy, global: &Global, output: &Output) -> Result<ExitCode> {
     block_on(async {
         note_env_files(&Target::resolve(&args.app.file)?);
-        let app = AppFile::read_with(&args.app.file, &args.app.env, Lint::Brief).await?;
+        let changes = (&args.app.env[..], &args.unset_env[..]);
+        let (app, client) =
+            variables::read_for_cluster(&args.app.file, changes, Lint::Brief, || client(global)).await?;
         lint::warn(&app, output);
-        let client = client(global)?;
         if args.check {
             let checked = with_bundle(&app, async |request| check(&client, request).await).await?;
             return report_check(&checked, args.strict, output);

@@ -545,16 +545,27 @@ class AppResumption(_message.Message):
     def __init__(self, role: _Optional[str] = ..., states: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppInterfaceRequest(_message.Message):
-    __slots__ = ("app",)
+    __slots__ = ("app", "with_environment")
     APP_FIELD_NUMBER: _ClassVar[int]
+    WITH_ENVIRONMENT_FIELD_NUMBER: _ClassVar[int]
     app: str
-    def __init__(self, app: _Optional[str] = ...) -> None: ...
+    with_environment: bool
+    def __init__(self, app: _Optional[str] = ..., with_environment: _Optional[bool] = ...) -> None: ...
 
 class AppInterface(_message.Message):
-    __slots__ = ("schemas",)
+    __slots__ = ("schemas", "environment")
+    class EnvironmentEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     SCHEMAS_FIELD_NUMBER: _ClassVar[int]
+    ENVIRONMENT_FIELD_NUMBER: _ClassVar[int]
     schemas: str
-    def __init__(self, schemas: _Optional[str] = ...) -> None: ...
+    environment: _containers.ScalarMap[str, str]
+    def __init__(self, schemas: _Optional[str] = ..., environment: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class AppAllowed(_message.Message):
     __slots__ = ("session", "messages", "schemas")
@@ -1260,7 +1271,7 @@ class AppRolePlace(_message.Message):
     def __init__(self, state: _Optional[int] = ..., roles: _Optional[_Iterable[str]] = ..., next: _Optional[_Iterable[str]] = ..., sends: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppListRequest(_message.Message):
-    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search", "stranded", "retrying", "until_ms", "orphaned")
+    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search", "stranded", "retrying", "until_ms", "orphaned", "ended_since_ms", "ended_until_ms")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1279,6 +1290,8 @@ class AppListRequest(_message.Message):
     RETRYING_FIELD_NUMBER: _ClassVar[int]
     UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     ORPHANED_FIELD_NUMBER: _ClassVar[int]
+    ENDED_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    ENDED_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     app: str
     status: _containers.RepeatedScalarFieldContainer[AppStatus]
     labels: _containers.ScalarMap[str, str]
@@ -1290,7 +1303,9 @@ class AppListRequest(_message.Message):
     retrying: bool
     until_ms: int
     orphaned: bool
-    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[bool] = ..., until_ms: _Optional[int] = ..., orphaned: _Optional[bool] = ...) -> None: ...
+    ended_since_ms: int
+    ended_until_ms: int
+    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[bool] = ..., until_ms: _Optional[int] = ..., orphaned: _Optional[bool] = ..., ended_since_ms: _Optional[int] = ..., ended_until_ms: _Optional[int] = ...) -> None: ...
 
 class AppListReply(_message.Message):
     __slots__ = ("sessions", "next_page_token")

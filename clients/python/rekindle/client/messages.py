@@ -111,6 +111,8 @@ def listing(
     until: datetime | Duration | None,
     page_size: int,
     orphaned: bool = False,
+    ended_since: datetime | Duration | None = None,
+    ended_until: datetime | Duration | None = None,
 ) -> pb.AppListRequest:
     """Builds the request for the first page of `list`."""
     names = [status] if isinstance(status, str) else list(status or ())
@@ -124,6 +126,8 @@ def listing(
         labels=_labels(labels),
         since_ms=0 if since is None else max(0, _past_ms(since)),
         until_ms=0 if until is None else max(1, _past_ms(until)),
+        ended_since_ms=0 if ended_since is None else max(1, _past_ms(ended_since)),
+        ended_until_ms=0 if ended_until is None else max(1, _past_ms(ended_until)),
         limit=page_size,
         orphaned=orphaned,
     )
@@ -142,8 +146,14 @@ def _past_ms(time: datetime | Duration) -> int:
 
 
 def listed(request: pb.AppListRequest, page: pb.AppListReply) -> list[SessionInfo]:
-    """The sessions of a page. An older node ignores the end of the range."""
-    return [session_info(it) for it in page.sessions if not request.until_ms or it.started_ms < request.until_ms]
+    """The sessions of a page. An older node ignores some limits of time."""
+    return [
+        session_info(it)
+        for it in page.sessions
+        if (not request.until_ms or it.started_ms < request.until_ms)
+        and it.finished_ms >= request.ended_since_ms
+        and (not request.ended_until_ms or 0 < it.finished_ms < request.ended_until_ms)
+    ]
 
 
 @contextlib.contextmanager

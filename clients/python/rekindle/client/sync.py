@@ -138,13 +138,16 @@ class Client:
         until: datetime | Duration | None = None,
         page_size: int = 200,
         orphaned: bool = False,
+        ended_since: datetime | Duration | None = None,
+        ended_until: datetime | Duration | None = None,
     ) -> Iterator[SessionInfo]:
         """Yields the sessions that match all filters, newest first.
 
         The sessions have started at or after `since`, and before `until`. Each is a time or an age. `orphaned` selects those
-        with unresolved orphaned steps. Pages are fetched on demand.
+        with unresolved orphaned steps. `ended_since` and `ended_until` limit the time of the end. Pages are fetched on demand.
         """
-        return _pages(self._router, messages.listing(app, status, labels, since, until, page_size, orphaned))
+        request = messages.listing(app, status, labels, since, until, page_size, orphaned, ended_since, ended_until)
+        return _pages(self._router, request)
 
     def close(self) -> None:
         """Closes the connections. Sessions continue."""

@@ -126,6 +126,8 @@ export const MESSAGES = {
     retrying: [230, "bool"],
     untilMs: [240, "uint64"],
     orphaned: [9, "bool"],
+    endedSinceMs: [241, "uint64"],
+    endedUntilMs: [242, "uint64"],
   },
   AppListReply: {
     sessions: [1, "AppSession", "repeated"],

@@ -68,6 +68,10 @@ export interface ListOptions {
   since?: Date | Duration;
   /** Only sessions that started before this time, or longer ago than this. */
   until?: Date | Duration;
+  /** Only sessions that ended at or after this time, or within this duration. */
+  endedSince?: Date | Duration;
+  /** Only sessions that ended before this time, or longer ago than this. */
+  endedUntil?: Date | Duration;
   /** Only the sessions with orphaned steps that are not resolved. */
   orphaned?: boolean;
 }
@@ -143,25 +147,30 @@ export class Client {
   }
 
   /** Yields the sessions that match all filters, newest first. Pages are fetched on demand. */
-  async *list({ app = "", status = [], labels, since, until, orphaned }: ListOptions = {}): AsyncGenerator<
+  async *list({ app = "", status = [], labels, since, until, endedSince, endedUntil, orphaned }: ListOptions = {}): AsyncGenerator<
     SessionInfo,
     void,
     undefined
   > {
-    const untilMs = until === undefined ? 0 : Math.max(1, pastMs(until));
+    const limit = (time: Date | Duration | undefined): number => (time === undefined ? 0 : Math.max(1, pastMs(time)));
+    const [untilMs, endedSinceMs, endedUntilMs] = [limit(until), limit(endedSince), limit(endedUntil)];
     const filters = {
       app: appName(app),
       status: [status].flat().map(statusNumber),
       labels: labelTexts(labels),
       sinceMs: since === undefined ? 0 : pastMs(since),
       untilMs,
+      endedSinceMs,
+      endedUntilMs,
       orphaned,
     };
     let pageToken = "";
     do {
       const page = await this.#router.unary("List", { ...filters, limit: PAGE_SIZE, pageToken });
-      // An older node ignores the end of the range.
-      yield* page.sessions.filter(({ startedMs }) => untilMs === 0 || startedMs < untilMs).map(sessionInfo);
+      // An older node ignores some limits of time.
+      const started = page.sessions.filter(({ startedMs }) => untilMs === 0 || startedMs < untilMs);
+      const isEarly = (endedMs: number): boolean => endedUntilMs === 0 || (endedMs > 0 && endedMs < endedUntilMs);
+      yield* started.filter(({ finishedMs }) => finishedMs >= endedSinceMs && isEarly(Number(finishedMs))).map(sessionInfo);
       pageToken = page.nextPageToken;
     } while (pageToken !== "");
   }

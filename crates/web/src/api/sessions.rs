@@ -190,6 +190,8 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
             "page_token" => request.page_token = value,
             "since_ms" => request.since_ms = value.parse().map_err(|_| invalid("a number"))?,
             "until_ms" => request.until_ms = value.parse::<u64>().map_err(|_| invalid("a number"))?.max(1),
+            "ended_since_ms" => request.ended_since_ms = value.parse::<u64>().map_err(|_| invalid("a number"))?.max(1),
+            "ended_until_ms" => request.ended_until_ms = value.parse::<u64>().map_err(|_| invalid("a number"))?.max(1),
             "limit" => request.limit = value.parse().map_err(|_| invalid("a number"))?,
             "stranded" => request.stranded = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "retrying" => request.retrying = value.parse().map_err(|_| invalid("`true` or `false`"))?,
@@ -204,8 +206,8 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
                 request.labels.insert(key.to_owned(), text.to_owned());
             }
             _ => {
-                let known =
-                    "app, status, label, search, since_ms, until_ms, limit, page_token, stranded, retrying, orphaned";
+                let known = "app, status, label, search, since_ms, until_ms, ended_since_ms, ended_until_ms, limit, \
+                             page_token, stranded, retrying, orphaned";
                 return Err(ApiError::invalid(&format!("unknown parameter `{name}`, expected one of {known}")));
             }
         }

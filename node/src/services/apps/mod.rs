@@ -198,9 +198,9 @@ impl v1::applications_server::Applications for AppsService {
     }
 
     async fn interface(&self, request: Request<v1::AppInterfaceRequest>) -> Answer<v1::AppInterface> {
-        let (_, request) = self.cluster.admission.admit(request).await?;
+        let (caller, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
-        Ok(Response::new(interface::of_app(&self.cluster, &request.app)?))
+        Ok(Response::new(interface::of_app(&self.cluster, &caller.access()?, &request)?))
     }
 
     async fn recovery_table(&self, request: Request<v1::AppRecoveryTableRequest>) -> Answer<v1::AppRecoveryTable> {

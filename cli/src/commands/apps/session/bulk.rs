@@ -303,7 +303,9 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
     let orphan = scope.orphan.filter(|name| !name.is_empty());
     // Sessions that are left out below must not use up the limit.
     let listed = if scope.only_outdated || orphan.is_some() { u32::MAX } else { limit };
-    let matches = list::matches(client, filter, &status, listed).await?;
+    // A deletion by age must spare a result that has only just become available.
+    let ended_until = filter.until.filter(|_| scope.descendants.is_some()).into_iter().chain(filter.ended_until).min();
+    let matches = list::matches(client, &SessionFilter { ended_until, ..filter.clone() }, &status, listed).await?;
     // A deployment file's session has phases that no app session has, such as `recovering`.
     let counts_as = |phase: &str| {
         let mut known = UNFINISHED.into_iter().chain(FINISHED);
@@ -326,8 +328,13 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
     sessions.truncate(limit as usize - selected.len());
     let mut left = None;
     if let Some(includes_descendants) = scope.descendants {
-        let (mut found, descendants) = Left::of(client, &sessions, includes_descendants).await?;
+        let (mut found, descendants) = Left::of(client, &sessions, |it| {
+            includes_descendants && ended_until.is_none_or(|until| it.finished_ms < until)
+        })
+        .await?;
         sessions.extend(descendants);
+        let spared = sessions.extract_if(.., |session| session.orphaned_step_count > 0 && !filter.orphaned);
+        found.orphaned = spared.map(|session| session.id).collect();
         deletion::warn_of_orphans(sessions.iter());
         if filter.status.is_empty() {
             let unfinished = list::matches(client, filter, &UNFINISHED, u32::MAX).await?;

@@ -26,22 +26,25 @@ const NAMED: usize = 5;
 pub(super) struct Left {
     /// They match the filters, or descend from a deleted session.
     pub(super) unfinished: Vec<String>,
-    /// They have finished, and `--descendants` would delete them.
+    /// They have finished, but the deletion does not include them.
     descendants: Vec<String>,
+    /// They have orphaned steps that no operator has resolved, and are the only record of those.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) orphaned: Vec<String>,
 }
 
 impl Left {
-    /// Finds the descendants of `roots`. With `includes`, it returns the finished ones for deletion.
+    /// Finds the descendants of `roots`. It returns for deletion the finished ones that it `includes`.
     pub(super) async fn of(
         client: &Client,
         roots: &[v1::AppSession],
-        includes: bool,
+        includes: impl Fn(&v1::AppSession) -> bool,
     ) -> Result<(Self, Vec<v1::AppSession>)> {
         let (finished, unfinished): (Vec<_>, Vec<_>) =
             descendants(client, roots).await?.into_iter().partition(|session| session.finished_ms > 0);
-        let (deleted, kept) = if includes { (finished, Vec::new()) } else { (Vec::new(), finished) };
+        let (deleted, kept): (Vec<_>, Vec<_>) = finished.into_iter().partition(includes);
         let ids = |sessions: Vec<v1::AppSession>| sessions.into_iter().map(|session| session.id).collect();
-        Ok((Left { unfinished: ids(unfinished), descendants: ids(kept) }, deleted))
+        Ok((Left { unfinished: ids(unfinished), descendants: ids(kept), orphaned: Vec::new() }, deleted))
     }
 
     pub(super) fn warn(&self) {
@@ -55,6 +58,11 @@ impl Left {
                 &self.descendants,
                 "finished descendants",
                 "--descendants includes them while their parent exists; `session delete ID` deletes one",
+            ),
+            (
+                &self.orphaned,
+                "with unresolved orphaned steps",
+                "check the steps and run `rekindle session resolve`, or delete such sessions with --orphaned",
             ),
         ];
         for (ids, kind, hint) in groups.into_iter().filter(|(ids, ..)| !ids.is_empty()) {
@@ -152,7 +160,7 @@ pub(super) async fn delete_one(
     reason: &str,
     output: &Output,
 ) -> Result<()> {
-    let (left, descendants) = Left::of(client, std::slice::from_ref(session), includes_descendants).await?;
+    let (left, descendants) = Left::of(client, std::slice::from_ref(session), |_| includes_descendants).await?;
     warn_of_orphans(descendants.iter().chain([session]));
     // An unfinished session is refused, and must keep its descendants. Otherwise they go first, so that the command can be repeated.
     for target in descendants.iter().rev().filter(|_| session.finished_ms > 0).chain([session]) {

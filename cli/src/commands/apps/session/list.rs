@@ -63,17 +63,27 @@ pub(crate) fn run(stale: bool, filter: &SessionFilter, global: &Global, output: 
 impl Matches {
     /// Filters the sessions of deployment files. The node has already filtered those of apps.
     fn of(reply: v1::ListSessionsReply, filter: &SessionFilter) -> Result<Self> {
-        let mut rows = reply.sessions.into_iter().map(Row::try_from).collect::<Result<Vec<_>, _>>()?;
+        let times = times(filter);
+        let in_time = reply.sessions.into_iter().filter(|it| times.covers_times(it.started_at_ms, it.ended_at_ms));
+        let mut rows = in_time.map(Row::try_from).collect::<Result<Vec<_>, _>>()?;
         let search = filter.search.as_deref().unwrap_or_default().to_ascii_lowercase();
         rows.retain(|row| {
             let has_status = filter.status.is_empty() || filter.status.iter().any(|it| status_name(*it) == row.phase);
-            has_status
-                && !filter.orphaned
-                && row.started_at_ms >= filter.since.unwrap_or(0)
-                && filter.until.is_none_or(|until| row.started_at_ms < until)
-                && row.session.to_ascii_lowercase().contains(&search)
+            has_status && !filter.orphaned && row.session.to_ascii_lowercase().contains(&search)
         });
         Ok(Matches { deployments: rows, apps: reply.apps.unwrap_or_default(), revision: reply.revision })
+    }
+}
+
+/// A request with only the filter's limits of time.
+fn times(filter: &SessionFilter) -> v1::AppListRequest {
+    let limit = |time: Option<u64>| time.map_or(0, |time| time.max(1));
+    v1::AppListRequest {
+        since_ms: filter.since.unwrap_or(0),
+        until_ms: limit(filter.until),
+        ended_since_ms: limit(filter.ended_since),
+        ended_until_ms: limit(filter.ended_until),
+        ..Default::default()
     }
 }
 
@@ -89,14 +99,13 @@ pub(crate) async fn matches(
             app: filter.app.clone().unwrap_or_default(),
             status: statuses.iter().map(|status| i32::from(*status)).collect(),
             labels: filter.label.iter().cloned().collect(),
-            since_ms: filter.since.unwrap_or(0),
-            until_ms: filter.until.map_or(0, |until| until.max(1)),
             search: filter.search.clone().unwrap_or_default(),
             stranded: filter.stranded,
             retrying: filter.retrying,
             orphaned: filter.orphaned,
             limit,
             page_token,
+            ..times(filter)
         })
     };
     let mut all = Matches::of(page(filter.page_token.clone().unwrap_or_default(), limit).await?, filter)?;

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use rekindle_console::apps::app_file::{self, AppFile};
+use rekindle_console::apps::lint::Lint;
+use rekindle_console::apps::{app_file, variables};
 use rekindle_console::apps::{millis, random_id, snapshot};
 use rekindle_console::exit;
 use rekindle_console::terminal::output::{Output, shown};
@@ -103,8 +104,7 @@ pub(crate) fn run(command: &Session, global: &Global, output: &Output) -> Result
         let client = client(global)?;
         let app = match file {
             Some(file) => {
-                let mut app = AppFile::read(file).await?;
-                app.add_environment(env)?;
+                let (app, _) = variables::read_for_cluster(file, (env, &[]), Lint::Off, || Ok(client.clone())).await?;
                 let deployed = app_file::deploy(&client, app.in_place()?, global.timeout).await?;
                 launch.request.revision = deployed.revision;
                 deployed.app

@@ -336,6 +336,7 @@ def test_deleting_unresolved_steps_warns(cluster, admin):
     handle.repair("rate", result=9)
     pause(handle)
     handle.terminate()
+    assert cluster.json("session", "delete", "--search", handle.id)["left"]["orphaned"] == [handle.id]
     assert "unresolved orphaned steps of 1 session" in cluster.cli("session", "delete", handle.id).stderr
 
 

@@ -172,6 +172,26 @@ def test_a_list_and_a_bulk_command_take_a_range_of_time(dev):
     assert dev.json("session", "list", "--until", "1d")["sessions"] == []
 
 
+def test_a_deletion_by_age_tests_the_end_of_a_session(dev):
+    def ids(sessions):
+        return [it.id for it in sessions]
+
+    with dev.client() as client:
+        early, late = (client.start("shop", {}, id=id, delay="1h", labels={"batch": 9}) for id in ("early", "late"))
+        early.terminate()
+        line = until(lambda: early.status().finished) + timedelta(milliseconds=1)
+        # The cluster's clock has passed the line once a session starts after it.
+        clock = (client.start("shop", {}, delay="1h") for _ in iter(int, 1))
+        until(lambda: next(clock).status().started > line)
+        late.terminate()
+        until(lambda: late.status().finished)
+        assert ids(client.list(labels={"batch": 9}, until=line)) == ["late", "early"]
+        assert ids(client.list(labels={"batch": 9}, ended_until=line)) == ["early"]
+        assert ids(client.list(labels={"batch": 9}, ended_since=line)) == ["late"]
+        dev.cli("session", "delete", "--label", "batch=9", "--until", line.isoformat().replace("+00:00", "Z"))
+        assert ids(client.list(labels={"batch": 9})) == ["late"]
+
+
 @pytest.mark.parametrize(("text", "cause"), [("", "is not JSON: it is empty"), ('{"a": 1,\n', "line 2"), (None, "No such file")])
 def test_a_bad_input_file_is_named_with_the_cause(tmp_path, text, cause):
     if text is not None:

@@ -3,6 +3,7 @@
 use rekindle_proto::convert::apps as convert;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
+use rekindle_statemachine::access::{Access, Permission};
 use rekindle_statemachine::apps::cursors;
 use rekindle_statemachine::apps::revision::{Revision, RevisionSpec, unknown_app};
 use rekindle_statemachine::apps::session::AppSession;
@@ -27,10 +28,22 @@ pub(crate) fn attach(cluster: &ClusterService, spec: &mut RevisionSpec, schemas:
     Ok(())
 }
 
-pub(crate) fn of_app(cluster: &ClusterService, app: &str) -> Result<v1::AppInterface, RequestError> {
-    let state = cluster.replica.state();
-    let (_, revision) = state.apps().latest(app).ok_or_else(|| unknown_app(app))?;
-    Ok(v1::AppInterface { schemas: revision.spec.schemas.clone() })
+pub(crate) fn of_app(
+    cluster: &ClusterService,
+    access: &Access,
+    request: &v1::AppInterfaceRequest,
+) -> Result<v1::AppInterface, RequestError> {
+    let (state, app) = (cluster.replica.state(), request.app.as_str());
+    let (_, latest) = state.apps().latest(app).ok_or_else(|| unknown_app(app))?;
+    let mut interface = v1::AppInterface { schemas: latest.spec.schemas.clone(), ..Default::default() };
+    let may_deploy = access.permission >= Permission::Operate && !access.hides_values && access.worker.is_none();
+    if request.with_environment && may_deploy {
+        let revisions = state.apps().revisions_of(app).map(|(_, revision)| revision).chain([latest]);
+        if let Some(hosted) = revisions.filter(|revision| !revision.spec.is_attached()).last() {
+            interface.environment.extend(hosted.spec.environment.clone());
+        }
+    }
+    Ok(interface)
 }
 
 pub(crate) fn allowed(cluster: &ClusterService, found: &Found) -> v1::AppAllowed {

@@ -129,6 +129,9 @@ impl Search {
         if (finished && self.request.retrying) || self.stranded.as_ref().is_some_and(|it| finished || it.is_empty()) {
             return false;
         }
+        if !finished && self.request.needs_end() {
+            return false;
+        }
         let is_final = |status| status >= v1::AppStatus::Completed;
         self.request.status.is_empty() || self.request.status().any(|status| is_final(status) == finished)
     }
@@ -166,7 +169,7 @@ impl Search {
             if !found.admits(session.generation, self.limit) {
                 break;
             }
-            if self.request.is_early_enough(session.lifecycle.started.0)
+            if self.request.covers_times(session.lifecycle.started.0, 0)
                 && let Some(revision) = self.apps.revision(session.revision)
                 && self.stranded.as_ref().is_none_or(|stranded| stranded.contains(&session.generation))
                 && self.matches(
@@ -234,7 +237,7 @@ impl Search {
             return Ok(false);
         }
         // The disk may be ahead of this copy of the state, and an earlier release may have left summaries of deleted sessions.
-        if self.request.is_early_enough(summary.started.0)
+        if self.request.covers_times(summary.started.0, summary.finished.map_or(0, |time| time.0))
             && (!self.request.orphaned || summary.orphans > 0)
             && self.matches(
                 &summary.id,
