@@ -15,6 +15,9 @@ pub struct Miss {
     /// That attempt has to wait until an operator resumes the session.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pause: bool,
+    /// The code has read its idempotency key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keyed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +26,7 @@ pub enum Cause {
     Raised,
     /// The code has raised `TerminalError`.
     Terminal,
-    /// The code has raised `OutcomeUnknown`.
+    /// The code has raised `OutcomeUnknown`, or an error that means a timeout or a lost connection.
     Unsure,
     TimedOut,
     /// The code has returned a value that cannot be stored.
@@ -66,6 +69,9 @@ pub struct LateSuccess {
     pub abandoned: bool,
     /// As in `complete`.
     pub unkeyed: bool,
+    /// As in [`Miss`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keyed: bool,
     /// The attempt's own connection has ended, so the worker asks each of its agents in turn.
     pub rerouted: bool,
     pub content_type: String,

@@ -64,7 +64,7 @@ pub(crate) struct RepairArgs {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Answers {
     /// After the pause of a repair: this answer still counts, by its name or number; `callback` keeps the URLs of callbacks and links.
-    /// Repeatable
+    /// After a pause for results that no code has taken: this step is not compensated. Repeatable
     #[arg(long, value_name = "NAME", conflicts_with_all = ["rollback", "accept_changes"])]
     pub(crate) keep: Vec<String>,
     /// After the pause of a repair: this answer no longer counts; `callback` withdraws those URLs, and makes new ones. Repeatable

@@ -23,7 +23,9 @@ async def act(job: Job, word: str) -> object:
     name, _, endings = word.partition(":")
     ending = dict(enumerate(endings.split(","))).get(run_number(job, name))
     if ending == "raise":
-        raise ConnectionResetError
+        raise ConnectionRefusedError
+    if ending == "reset":
+        raise RuntimeError("no reply") from ConnectionResetError()
     if ending == "refuse":
         raise rekindle.TerminalError("refused")
     if ending == "hang":
@@ -60,6 +62,7 @@ OPTIONS: dict[str, dict[str, Any]] = {
     "insist": {"idempotent": True, "compensate": revoke, "timeout": 2, "retry": SOON},
     "linger": {"idempotent": True, "compensate": revoke, "retry": NEVER},
     "notify": {"retry": NEVER},
+    "plain": {},
 }
 
 

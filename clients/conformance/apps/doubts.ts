@@ -23,7 +23,8 @@ async function act(input: unknown, word: string): Promise<Receipt> {
   const job = Job.parse(input);
   const [name = "", endings = ""] = word.split(":");
   const ending = endings.split(",")[runNumber(job, name)];
-  if (ending === "raise") throw new Error("reset");
+  if (ending === "raise") throw Object.assign(new Error("refused"), { code: "ECONNREFUSED" });
+  if (ending === "reset") throw new Error("no reply", { cause: { code: "ECONNRESET" } });
   if (ending === "refuse") throw new TerminalError("refused");
   while (ending === "hang" && !job.exists("finish")) {
     if (stepCancelled()) throw new Error("stopped");
@@ -55,6 +56,7 @@ const STEPS = {
   insist: step("insist", act, { idempotent: true, compensate: revoke, timeout: 2000, retry: SOON }),
   linger: step("linger", act, { idempotent: true, compensate: revoke, retry: NEVER }),
   notify: step("notify", act, { retry: NEVER }),
+  plain: step("plain", act),
 };
 
 export async function play(ctx: Context, input: unknown): Promise<void> {

@@ -1,6 +1,7 @@
 """Stops. ../README.md describes the scenarios."""
 
 import asyncio
+import contextlib
 import dataclasses
 
 from job import Job
@@ -58,6 +59,11 @@ async def unlock(job: Job) -> None:
 
 
 @rekindle.step
+def refuse() -> None:
+    raise rekindle.TerminalError("sold out")
+
+
+@rekindle.step
 def opens(job: Job) -> None:
     job.first_time("open")
 
@@ -79,6 +85,9 @@ async def play(ctx: rekindle.Context, job: Job) -> None:
             await ctx.cleanup(asyncio.gather(pay(job), opens(job)))
     elif job.scenario == "finished_branch":
         await asyncio.wait([asyncio.ensure_future(call) for call in (note(job, "flight"), pay(job))])
+    elif job.scenario in ("failed_block", "settled_block"):
+        with contextlib.suppress(rekindle.TerminalError):
+            await asyncio.gather(reserve(job, "b"), refuse(), return_exceptions=job.scenario == "settled_block")
     elif job.scenario == "withdrawn_wait":
         waiting, _ = (asyncio.ensure_future(ctx.signal(name)) for name in ("drop", "never"))
         await ctx.signal("crash")

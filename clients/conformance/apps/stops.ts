@@ -32,6 +32,8 @@ const pay = step("pay", async (input: unknown) => {
   Job.parse(input).record("pay");
 });
 
+const refuse = step("refuse", () => Promise.reject(new TerminalError("sold out")));
+
 const unlock = step(
   "unlock",
   async (input: unknown) => {
@@ -58,6 +60,8 @@ const SCENARIOS: Record<string, (ctx: Context, input: unknown) => Promise<unknow
   equal_call: (ctx, input) => pay(input).finally(() => ctx.cleanup(() => Promise.all([pay(input), opens(ctx, input)]))),
   parent: (ctx, input) => ctx.call(play, Job.parse(input).child("cleanup")).finally(() => ctx.cleanup(() => note(input, "parent"))),
   finished_branch: (_ctx, input) => Promise.all([note(input, "flight"), pay(input)]),
+  failed_block: (_ctx, input) => Promise.all([reserve(input, "b"), refuse()]).catch(() => undefined),
+  settled_block: (_ctx, input) => Promise.allSettled([reserve(input, "b"), refuse()]),
   withdrawn_wait: async (ctx, input) => {
     const [job, controller] = [Job.parse(input), new AbortController()];
     const waiting = ctx.signal("drop", { signal: controller.signal });

@@ -24,6 +24,16 @@ ENDS = {
     "lock:object,object,raise,object fail": ("lock lock lock lock", "lock"),
     "hold:late": ("hold undo-hold", ""),
     "order:late fail": ("order undo-order", ""),
+    "lock:reset": ("lock", "lock"),
+    "lock:reset fail": ("lock lock undo-lock", ""),
+    "insist:reset,raise fail": ("insist insist insist undo-insist", ""),
+    "lock:reset lock:reset": ("lock lock", ""),
+    "lock:reset lock:reset fail": ("lock lock undo-lock", ""),
+    "lock:reset,raise lock:reset,raise fail": ("lock lock lock undo-lock", ""),
+    "debit:reset,reset save debit:reset,reset save debit:reset,reset": ("debit debit debit", ""),
+    "post:hang post:hang": ("post post", ""),
+    "plain:reset plain:reset": ("plain plain", ""),
+    "order:reset order:reset fail": ("order find undo-order", ""),
 }
 ROLLBACKS = {
     "hold:hang crash | debit": ("hold hold undo-hold debit", ""),
@@ -36,6 +46,7 @@ ROLLBACKS = {
     "debit lock hold:hang fail": ("debit lock hold hold undo-hold undo-lock", ""),
     "debit hold:hang fail": ("debit hold hold undo-hold", ""),
     "debit hold:late": ("debit hold undo-hold", ""),
+    "debit:reset debit:reset crash | debit:reset debit:reset": ("debit debit", ""),
 }
 
 
@@ -61,6 +72,14 @@ def test_a_step_in_doubt_is_undone_or_listed(play):
     sessions = {script: play(script) for script in ENDS} | {script: play(script, "wavering") for script in ROLLBACKS}
     assert {script: verdict(*session) for script, session in sessions.items()} == ENDS | ROLLBACKS
     assert not any(handle.status().rollbacks for script, (_, handle) in sessions.items() if "crash" not in script)
+
+
+def test_only_an_equal_call_after_a_doubt_keeps_the_key(play):
+    expected = {"debit:reset debit": 2, "debit:raise debit:raise": 2, "debit:reset debit:reset debit:reset": 2}
+    sessions = {script: play(script) for script in expected}
+    for _, handle in sessions.values():
+        until(lambda handle=handle: handle.status().finished)
+    assert {script: len(set(scripts.keys())) for script, (scripts, _) in sessions.items()} == expected
 
 
 @pytest.mark.parametrize(

@@ -74,6 +74,21 @@ def test_a_finished_branch_of_a_stopped_block_is_listed(stops):
     assert (status, fates) == ("cancelled", ["unreceived"] * 2)
 
 
+@pytest.mark.parametrize("language", ["python", "typescript"])
+@pytest.mark.parametrize(("kept", "effects"), [([], "reserve-b release-b"), (["reserve"], "reserve-b")])
+def test_a_reservation_that_no_code_has_taken_pauses_the_session(stops, kept, effects):
+    handle = stops.start("failed_block")
+    assert stops.ending(handle) == ("paused", "reserve-b", ["unreceived"])
+    handle.resume(keep=kept)
+    until(lambda: handle.status().finished)
+    assert stops.ending(handle) == ("completed", effects, [])
+
+
+@pytest.mark.parametrize("language", ["python", "typescript"])
+def test_a_block_that_gives_every_outcome_to_the_role_does_not_pause(stops):
+    assert stops.ending(stops.start("settled_block")) == ("completed", "reserve-b", [])
+
+
 @only_rust
 def test_the_last_success_of_a_join_that_tokio_has_ended_is_listed(stops):
     handle = stops.start("unrecorded_wake")

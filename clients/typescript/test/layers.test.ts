@@ -98,8 +98,8 @@ test("only these files use stack traces, source text, the inspector or patches",
     ],
     [/"node:inspector"/, "serving/blockage serving/service worker/steps/attempt worker/steps/captures worker/steps/watchdog"],
     [
-      /defineProperty\(globalThis|Symbol\.hasInstance|\b(console|Error|Promise|Date|globalThis)(\.[\w.]+|\[\w+\]) = |"unhandledRejection"/,
-      "codecs/subclasses source/sites testing/command worker/interception worker/process worker/rejections worker/steps/captures worker/steps/watchdog",
+      /defineProperty\(globalThis|Reflect\.set\(Promise|Symbol\.hasInstance|\b(console|Error|Promise|Date|globalThis)(\.[\w.]+|\[\w+\]) = |"unhandledRejection"/,
+      "codecs/subclasses source/sites testing/command worker/interception worker/process worker/rejections worker/steps/captures worker/steps/losses worker/steps/watchdog",
     ],
   ];
   const files = filesBelow(join(PACKAGE, "src")).sort();

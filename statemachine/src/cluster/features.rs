@@ -154,6 +154,10 @@ pub enum Feature {
     ClockFromFirstRun,
     /// An agent learns which signals are requests, so that a role can pause at a wrong one whose sender waits for no reply.
     KnownRequests,
+    /// An equal call continues a step in doubt under its idempotency key.
+    KeptKeys,
+    /// A session pauses before it completes with a reversible step whose result no code has taken.
+    UntakenResults,
 }
 
 impl Feature {
@@ -214,7 +218,9 @@ impl Feature {
             | Feature::ExplicitChoices
             | Feature::ShownValues
             | Feature::ClockFromFirstRun
-            | Feature::KnownRequests => Level(12),
+            | Feature::KnownRequests
+            | Feature::KeptKeys
+            | Feature::UntakenResults => Level(12),
         }
     }
 }

@@ -159,6 +159,8 @@ type Uses = fn(&AppCommand) -> bool;
 const LEVEL_12: &[(Feature, Uses)] = &[
     (Feature::Holds, |command| matches!(command, AppCommand::Rewind(request) if request.rewind.uses_holds())),
     (Feature::ExplicitChoices, AppCommand::uses_explicit_choices),
+    (Feature::KeptKeys, AppCommand::uses_kept_keys),
+    (Feature::UntakenResults, AppCommand::uses_untaken_results),
 ];
 
 /// The same for level 11.
@@ -173,6 +175,31 @@ const LEVEL_11: &[(Feature, Uses)] = &[
 ];
 
 impl AppCommand {
+    /// Whether it is a report with such a change of the ledger.
+    fn reports_change(&self, matches: fn(&Change) -> bool) -> bool {
+        let is_such = |record: &Record| matches!(record, Record::Rollback(change) if matches(change));
+        matches!(self, AppCommand::Report(report) if report.records.iter().any(is_such))
+    }
+
+    fn uses_kept_keys(&self) -> bool {
+        match self {
+            AppCommand::Restore(restore) => restore.saved.rollbacks.as_ref().is_some_and(|it| it.uses_kept_keys()),
+            command => command.reports_change(|change| match change {
+                Change::Call { call, .. } => call.offer.is_some(),
+                change => matches!(change, Change::Ledger(Decision::Offer { .. })),
+            }),
+        }
+    }
+
+    fn uses_untaken_results(&self) -> bool {
+        match self {
+            AppCommand::Restore(restore) => {
+                restore.saved.rollbacks.as_ref().is_some_and(|it| it.untaken().next().is_some())
+            }
+            command => command.reports_change(|change| matches!(change, Change::Ledger(Decision::Untaken { .. }))),
+        }
+    }
+
     fn uses_unchecked_pasts(&self) -> bool {
         match self {
             AppCommand::Move(command) => command.is_extended(),

@@ -10,8 +10,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::apps::model::interactions::effects::{Displaced, Moment, Settlement};
 use crate::apps::model::interactions::ledger::{
-    Deadline, Disposition, Doubt, Draws, Heartbeat, Holdings, Kind, Precedence, Predecessors, RepairState, Replays,
-    Standing, Supplied,
+    Deadline, Disposition, Doubt, Draws, Heartbeat, Holdings, KeyOffer, Kind, Precedence, Predecessors, RepairState,
+    Replays, Standing, Supplied, Untaken,
 };
 use crate::apps::model::interactions::signature::Signature;
 use crate::apps::model::{Call, Checkpoint, Consent, Detail, Effects, Form, Status, StepDetail, StepOutcome};
@@ -46,6 +46,8 @@ struct StoredEffects {
     retries: BTreeMap<String, Displaced>,
     #[serde(skip_serializing_if = "is_default")]
     supplied: BTreeMap<String, Supplied>,
+    #[serde(skip_serializing_if = "is_default")]
+    untaken: BTreeMap<String, Untaken>,
 }
 
 impl Serialize for Effects {
@@ -169,6 +171,8 @@ struct StoredCall<'a> {
     is_unreceived: bool,
     #[serde(skip_serializing_if = "is_default")]
     heartbeat: Cow<'a, Option<Box<Heartbeat>>>,
+    #[serde(skip_serializing_if = "is_default")]
+    offer: Option<KeyOffer>,
 }
 
 impl<'a> From<&'a Call> for StoredCall<'a> {
@@ -195,6 +199,7 @@ impl<'a> From<&'a Call> for StoredCall<'a> {
             is_unkeyed: call.is_unkeyed,
             is_unreceived: call.is_unreceived,
             heartbeat: Cow::Borrowed(&call.heartbeat),
+            offer: call.offer,
             first_order: call.place.first_order,
             rank: call.place.rank,
             ranked_as: call.place.ranked_as,
@@ -257,6 +262,7 @@ impl From<StoredCall<'_>> for Call {
             is_unkeyed: stored.is_unkeyed,
             is_unreceived: stored.is_unreceived,
             heartbeat: stored.heartbeat.into_owned(),
+            offer: stored.offer,
             place: Precedence {
                 first_order: stored.first_order,
                 rank: stored.rank,
@@ -282,6 +288,7 @@ impl<'de> Deserialize<'de> for Call {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::apps::model::interactions::ledger::{Guard, OfferState};
     use crate::ids::EntryTime;
 
     type Setter = fn(&mut StoredCall<'_>);
@@ -303,6 +310,7 @@ mod tests {
         |it| it.signature = Cow::Owned(Some(<_>::default())),
         |it| it.after = Cow::Owned(Some(<_>::default())),
         |it| it.position = 1,
+        |it| it.offer = Some(KeyOffer { state: OfferState::Open, guard: Guard::Key, identity: Some(1) }),
         |it| it.callbacks = vec![String::new()].into(),
         |it| it.moment = Some(Moment { cuts: 1, sent: 2, received: 3 }),
         |it| it.doubt = Some(Doubt::Raised(1)),

@@ -111,6 +111,8 @@ pub(crate) enum Cancel {
 pub(crate) struct Abandoned {
     /// The keys of the calls, in the journal.
     pub(super) keys: BTreeSet<String>,
+    /// Those of them whose results the role has certainly not taken.
+    pub(super) untaken: BTreeSet<String>,
     pub(super) grace_ms: u64,
     /// When the effect that waits for abandoned steps starts anyway.
     pub(crate) deadline: Option<EntryTime>,

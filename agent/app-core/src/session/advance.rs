@@ -11,7 +11,7 @@ use super::{
     Output, Session, attempts, external, inheritance, launch, relocation, reshaping, residence, review, runner,
 };
 use crate::supervisor::checkpoints::stable_line;
-use crate::supervisor::effects::{compensation, discrepancies, doubts, unrecorded};
+use crate::supervisor::effects::{compensation, discrepancies, doubts, unrecorded, untaken};
 use crate::supervisor::{Gate, Lifecycle, Role, Slot, Stores, branches, coded_roles, dependencies, failures, rollback};
 
 impl Session {
@@ -159,7 +159,7 @@ impl Session {
                 self.residence.release(Release::Moved);
             }
             let has_moved = std::mem::replace(&mut before, state(self)) != before;
-            let Session { slots, env, stores, .. } = self;
+            let Session { slots, env, stores, trial, .. } = self;
             let is_settled = !has_moved
                 && coded_roles(slots).all(|role| role.setback.is_none())
                 && !unrecorded::conclude(slots, env, stores)
@@ -167,6 +167,10 @@ impl Session {
                 && !discrepancies::resolve(slots, env, stores, |slots, stores| {
                     residence::is_finished(slots, env, &stores.channels)
                 })
+                && (trial.is_some()
+                    || !untaken::resolve(slots, env, stores, |slots, stores| {
+                        residence::is_finished(slots, env, &stores.channels)
+                    }))
                 && !stable_line::release_awaited(slots, env, stores)
                 && !external::skip_outvoted(slots, env, &mut stores.reporter, &mut stores.channels)
                 && !reshaping::release_laggards(slots, env, stores)

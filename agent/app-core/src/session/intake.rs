@@ -149,9 +149,9 @@ fn accept_stop(
                 calls,
             );
         }
-        FromWorker::Unreceived { key } if key.len() <= limits::KEY_BYTES && env.rules.exact_replay => {
+        FromWorker::Unreceived { key, untaken } if key.len() <= limits::KEY_BYTES && env.rules.exact_replay => {
             let key = role.instance.matcher.key_of(&key);
-            abandonment::list((track, &mut role.instance), &key, env, reporter, calls);
+            abandonment::note_loss((track, &mut role.instance), (&key, untaken), env, reporter, calls);
         }
         FromWorker::Rejoin { key, attempt } => {
             abandonment::rejoin((track, &mut role.instance), (&key, attempt), env, reporter, calls);

@@ -110,6 +110,20 @@ fn the_promise_holds_for_steps_that_fail_after_acting() {
 }
 
 #[test]
+fn a_role_that_retries_after_a_lost_reply_acts_once() {
+    let shape = Shape::Troubled(Trouble::Unanswered);
+    let pairs = by_tier(vec![(Book, Mail), (Charge, Book)], pairs_of(&[Book, Mail, Charge]));
+    let bounds = Bounds { executions: &[&[Same], &[Same, Changed(1)]], crashes: 1, is_first_crash_late: false };
+    check(&[shape], &pairs, bounds);
+    let mut search = Search::default();
+    for pair in pairs {
+        search.interrupt(shape, pair, Fault::Cancel);
+        search.interrupt(shape, pair, Fault::Rewind(RoleId(0)));
+    }
+    search.findings.assert_none();
+}
+
+#[test]
 fn a_cancellation_or_a_rewind_accounts_for_steps_in_doubt() {
     let mut search = Search::default();
     for pair in by_tier(vec![(Book, Book), (Book, Charge)], pairs_of(&[Book, Mail, Charge])) {

@@ -190,6 +190,9 @@ pub enum FromWorker {
     /// A step or child has succeeded in a task whose result the role has not used.
     Unreceived {
         key: String,
+        /// The SDK has seen that no code took the result. Otherwise the role may have used it.
+        #[serde(default, skip_serializing_if = "is_default")]
+        untaken: bool,
     },
     /// Timers of the role's own language are due. The worker fires them when `elapsed` answers, and has one such frame open at most.
     Elapse {
@@ -449,6 +452,9 @@ pub struct CallInfo {
     /// A digest of the attributes that `request` omits as a client's bookkeeping. From feature level 8 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hidden: Option<String>,
+    /// Like `request`, for a step whose signature is incomplete. It only decides whether the step retries one in doubt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub signature: Option<Box<Signature>>,
     /// The line of the app that calls the step, for the error if a replay differs.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::{Ready, ready};
+use std::io;
 use std::time::Duration;
 
 use rekindle_sdk::{App, Context, Error, ErrorKind, OnOrphan, Result, Retry, RoleSettings, Step, idempotency_key};
@@ -31,7 +32,8 @@ async fn act((job, word): (Job, String)) -> Result<Receipt> {
     let (name, endings) = word.split_once(':').unwrap_or((&word, ""));
     let ending = endings.split(',').nth(run_number(&job, name)?);
     match ending {
-        Some("raise") => return Err("reset".into()),
+        Some("raise") => return Err(io::Error::from(io::ErrorKind::ConnectionRefused).into()),
+        Some("reset") => return Err(io::Error::other(io::Error::from(io::ErrorKind::ConnectionReset)).into()),
         Some("refuse") => return Err(Error::terminal("refused").into()),
         Some("hang") => job.clone().wait_for("finish").await?,
         Some("late") => tokio::task::block_in_place(|| {
@@ -73,6 +75,7 @@ fn step(ctx: &Context, job: &Job, word: &str) -> Step<Receipt> {
         "order" => step.lookup(search).compensate(revoke).timeout(TIMEOUT),
         "insist" => step.idempotent().compensate(revoke).timeout(TIMEOUT).retry(soon),
         "linger" => step.idempotent().compensate(revoke).retry(never),
+        "plain" => step,
         _ => step.retry(never),
     }
 }

@@ -351,7 +351,8 @@ class AsyncHandle(Generic[Result]):
         latest revision. `undone` has the calls that you have undone yourself, each by its name or as the pause shows it;
         an equal call then runs again. After the pause of a repair, `keep` and `ask_again` decide about the answers that
         have arrived since, and about the URLs of changed questions, as they do in `repair`. `confirm` names the effects
-        that stay and may happen twice.
+        that stay and may happen twice. After a pause for results that no code has taken, `keep` names the steps that are
+        not compensated.
 
         Raises:
             InvalidRequest: An effect, an answer or a URL needs a decision. The session stays paused.

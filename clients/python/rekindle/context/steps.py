@@ -181,7 +181,7 @@ class Steps(Base):
                 step.lose_caller()
             raise
         if run.tasks.running and not readonly:
-            run.tasks.note_result(step.requested_key, step.lose_caller)
+            run.tasks.note_result(step.requested_key, step.lose_caller, compensate is not None)
         return result
 
     async def send_signal(self, session: str, name: str, payload: Any = None, *, role: str | None = None) -> None:

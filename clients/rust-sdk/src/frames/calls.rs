@@ -110,6 +110,9 @@ pub(crate) struct Facts {
     pub(crate) retry: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) pause: bool,
+    /// The code has read its idempotency key.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) keyed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -146,6 +149,7 @@ pub(crate) struct LateSuccess {
     pub(crate) has_lookup: bool,
     pub(crate) abandoned: bool,
     pub(crate) unkeyed: bool,
+    pub(crate) keyed: bool,
     /// The connection of its attempt has ended.
     pub(crate) rerouted: bool,
 }

@@ -1,6 +1,7 @@
 //! Runs one attempt of a step, and reports its outcome.
 
 pub(crate) mod hedging;
+mod lost_replies;
 pub(crate) mod nested_limits;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 
+use self::lost_replies::is_lost_reply;
 use super::cancellation::{GivesUp, Threads};
 use super::compensations::Registry;
 use super::functions::{Action, Returned};
@@ -133,9 +135,12 @@ impl Attempt {
         let this = Arc::new(self);
         let _gives_up = GivesUp(Arc::clone(&this.is_given_up));
         let mut success = None;
-        let interrupted = Some(Facts { cause: Cause::Interrupted, lookup: None, retry: false, pause: false });
+        let interrupted = || {
+            let lookup = this.plan.options.unknown.as_ref().map(|_| Lookup::Unused);
+            Some(Facts { cause: Cause::Interrupted, lookup, retry: false, pause: false, keyed: this.is_keyed() })
+        };
         let (failure, error, payload) = if this.beginning == Beginning::InDoubt && this.plan.options.unknown.is_none() {
-            (interrupted, Some(this.plan.unknown_outcome().to_string()), Payload::default())
+            (interrupted(), Some(this.plan.unknown_outcome().to_string()), Payload::default())
         } else {
             tokio::select! {
                 biased;
@@ -149,7 +154,7 @@ impl Attempt {
                         (Some(facts), Some(failure.message.clone()), failure.encode().unwrap_or_default())
                     }
                 },
-                reason = this.interruption() => (interrupted, Some(reason), Payload::default()),
+                reason = this.interruption() => (interrupted(), Some(reason), Payload::default()),
                 () = this.abandonment() => return,
                 never = Heartbeat::pace(this.pulse.0.subscribe(), || this.send_heartbeat()) => never,
             }
@@ -179,7 +184,11 @@ impl Attempt {
     fn is_unkeyed(&self) -> bool {
         let options = &self.plan.options;
         let is_recognised = options.idempotent || options.unknown.is_some() || options.settles.is_some();
-        options.undo.is_some() && is_recognised && !self.has_read_key.load(Ordering::Relaxed)
+        options.undo.is_some() && is_recognised && !self.is_keyed()
+    }
+
+    fn is_keyed(&self) -> bool {
+        self.has_read_key.load(Ordering::Relaxed)
     }
 
     /// Returns the idempotency key for the app's code.
@@ -246,6 +255,10 @@ impl Attempt {
         }
         let mut lookup = options.unknown.as_ref().map(|_| Lookup::Unused);
         if let Some(function) = options.unknown.as_ref().filter(|_| self.beginning == Beginning::InDoubt) {
+            if self.identity.origin.is_some() {
+                // The call that this one retries may still run, and the lookup would miss its effect.
+                drop(self.stragglers.write().await);
+            }
             match self.call(function, true).await {
                 Ok(result) => return Ok(result),
                 Err(Miss::Error(error)) if is_marked(&*error, ErrorKind::NotExecuted) => lookup = Some(Lookup::Empty),
@@ -280,7 +293,9 @@ impl Attempt {
 
     async fn conclude(&self, miss: Miss, lookup: Option<Lookup>) -> (Facts, Failure) {
         let cause = match &miss {
-            Miss::Error(error) if is_marked(&**error, ErrorKind::OutcomeUnknown) => Cause::Unsure,
+            Miss::Error(error) if is_marked(&**error, ErrorKind::OutcomeUnknown) || is_lost_reply(&**error) => {
+                Cause::Unsure
+            }
             Miss::Error(error) if is_terminal(&**error) => Cause::Terminal,
             Miss::Error(_) => Cause::Raised,
             Miss::Unsaved(_) => Cause::Unstorable,
@@ -295,7 +310,7 @@ impl Attempt {
         }
         let failure = self.failure(miss, lookup == Some(Lookup::Failed)).await;
         let pause = failure.retry && self.plan.options.retry.as_ref().is_some_and(|it| it.pauses_after(self.number));
-        (Facts { cause, lookup, retry: failure.retry, pause }, failure)
+        (Facts { cause, lookup, retry: failure.retry, pause, keyed: self.is_keyed() }, failure)
     }
 
     /// The `outcome` of a `complete` frame, for the agents of releases that ignore its `failure`.
@@ -407,6 +422,7 @@ impl Attempt {
             has_lookup: options.unknown.is_some(),
             abandoned,
             unkeyed: self.is_unkeyed(),
+            keyed: self.is_keyed(),
             rerouted: false,
         };
         let described =

@@ -38,6 +38,7 @@ import { Compensations } from "./steps/compensations.js";
 import type { Environment } from "./steps/environment.js";
 import { Forecast } from "./steps/forecast.js";
 import { settlingStep } from "./steps/ledger.js";
+import { Losses, unobservedRace } from "./steps/losses.js";
 import { GUARDS_LIMITS } from "./steps/nested-limits.js";
 import { Observation } from "./steps/observation.js";
 import type { StepPlan } from "./steps/plan.js";
@@ -73,6 +74,7 @@ export class Instance implements Caller {
   readonly waits: Waits;
   readonly cleanups: Cleanups;
   readonly activity: Activity;
+  readonly losses = new Losses(this);
   readonly compensations: Compensations;
   readonly checkpoints: Checkpoints;
   context: RoleContext | undefined;
@@ -189,6 +191,7 @@ export class Instance implements Caller {
   step(plan: StepPlan): Promise<unknown> {
     const leftover = this.#abandonment.claim(plan);
     if (leftover !== undefined) return leftover.answer.promise;
+    this.losses.hasReversibleStep ||= plan.compensate !== undefined;
     const step = new Step(this, this.#steps, plan);
     const result = step.begin(this.#phase === "live" && !this.#isParked ? this.#forecast : undefined);
     if (result === undefined) {
@@ -242,7 +245,10 @@ export class Instance implements Caller {
       this.#forecast = this.memos.get(RACED) === undefined ? new Forecast(header, payload.body) : undefined;
       return this.deliverNext();
     }
-    if (header.type !== "run" && header.type !== "due") this.gate.beginTurn();
+    if (header.type !== "run" && header.type !== "due") {
+      this.gate.beginTurn();
+      this.losses.beginTurn("request" in header ? header.request : undefined, this.requests.last);
+    }
     this.spans?.noteFrame(header.type);
     this.lineage.noteFrame(header.type);
     this.backlog.noteFrame(header.type);
@@ -302,7 +308,7 @@ export class Instance implements Caller {
 
   /** Waits until the role and its steps have ended. Returns its result, or the error that fails the session. */
   async #play(role: Promise<Payload>): Promise<{ result?: Payload; error?: string }> {
-    const interruptible = Promise.race([role, this.#interruption.promise]);
+    const interruptible = unobservedRace([role, this.#interruption.promise]);
     const [ending] = await Promise.allSettled([interruptible]);
     if (ending.status === "rejected") this.#announce(ending.reason);
     this.#observation?.ending.resolve();
@@ -332,6 +338,7 @@ export class Instance implements Caller {
       await this.#until(() => !this.waits.inbox.hasRequests);
       this.waits.inbox.reportUnread();
     }
+    if (ending.status === "fulfilled" && this.start.ledger?.unreceived && this.gate.cancellation === undefined) this.losses.report(this.link);
     if (ending.status === "fulfilled") return { result: ending.value };
     const error: unknown = ending.reason;
     if (this.#isStop(error)) return {};

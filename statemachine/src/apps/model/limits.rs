@@ -79,7 +79,7 @@ pub const LOG_BYTES: usize = 128 << 10;
 pub const ROLLBACKS: usize = 16;
 /// Steps and children of a role that earlier rollbacks have displaced, and that are kept for a later request.
 pub const DISPLACED_CALLS: usize = 1_024;
-/// Reversible steps in doubt from before a role's checkpoint that are kept, so that a stop can settle them.
+/// Steps in doubt from before a role's checkpoint that are kept, so that a stop can settle them or an equal call can continue them.
 pub const PASSED_DOUBTS: usize = 32;
 /// The journals that a finished session keeps for forks, and that a fork or a snapshot starts with.
 pub const SAVED_BYTES: usize = 7 << 20;

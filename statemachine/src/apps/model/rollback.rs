@@ -102,6 +102,7 @@ impl Rollbacks {
             Change::Ledger(decision) => return self.decide(decision),
             Change::Call { role, key, attempt, call } => {
                 self.report_spent_call(*role, key, call);
+                self.take_offer(*role, key, call);
                 self.of(*role).note(key, call, attempt);
                 self.note_retry(*role, key);
             }
@@ -176,6 +177,10 @@ impl Rollbacks {
         let steps = self.effects.values_mut().flat_map(|effects| effects.displaced.values_mut());
         steps.filter(|step| step.consent == Consent::Asked).for_each(|step| step.consent = Consent::Given);
         self.all_replays().for_each(|replays| replays.dispute = None);
+        for effects in self.effects.values_mut() {
+            effects.withdraw_disputed_offers();
+            effects.give_up_shown_steps();
+        }
     }
 
     /// Stages a checkpoint if it has to wait for [`Change::Commit`], and returns whether it did.
@@ -221,7 +226,8 @@ impl Rollbacks {
     /// An estimate of its memory.
     pub(crate) fn bytes(&self) -> usize {
         let doubts = self.effects.values().flat_map(|it| it.passed_doubts.iter().chain(it.listed_doubts()));
-        let calls = self.calls().chain(doubts.map(|(_, call)| call)).map(Call::bytes);
+        let untaken = self.untaken().map(|(.., step)| &step.call);
+        let calls = self.calls().chain(doubts.map(|(_, call)| call)).chain(untaken).map(Call::bytes);
         let replies = self.replies.iter().filter_map(|held| held.reply.as_ref().ok());
         let memos = self.effects.values().flat_map(|it| &it.replays).flat_map(|it| it.memos.pairs());
         let memos = memos.map(|(key, memo)| key.len() + memo.value.len());

@@ -21,7 +21,7 @@ use crate::journal::{Env, Reporter};
 /// The leftovers of a repair that may still be claimed.
 #[derive(Debug, Default)]
 pub(crate) struct Claimable {
-    by_call: BTreeMap<(RoleId, Kind, String, u64), Ranked>,
+    by_call: BTreeMap<Similarity, Ranked>,
     /// Those with an outcome, by their ranks.
     by_rank: ByRole,
     /// The same, by the last outcome of their role that had preceded their requests.
@@ -57,7 +57,9 @@ impl Claimable {
 }
 
 /// Equal calls have the same value.
-fn similarity(role: RoleId, call: &Call) -> (RoleId, Kind, String, u64) {
+pub(crate) type Similarity = (RoleId, Kind, String, u64);
+
+pub(crate) fn similarity(role: RoleId, call: &Call) -> Similarity {
     let signature = call.signature.as_deref().filter(|_| call.kind() == Kind::Step);
     let values =
         signature.map(|it| it.arguments.iter().filter(|it| !it.2).fold(0_u64, |sum, it| sum.wrapping_add(it.1)));

@@ -32,8 +32,8 @@ impl CallLog {
         acquire: impl FnOnce(&mut Step, &mut Reporter) -> bool,
     ) -> Admission {
         let (role, key) = (track.role, step.attempt.step());
-        if step.compensates.is_some_and(|order| order <= self.state.inherited) {
-            let text = format!("`{}` is skipped, because the step is one of the fork's original", step.attempt.name);
+        if let Some(cause) = step.compensates.and_then(|order| self.cause_to_skip(order)) {
+            let text = format!("`{}` is skipped, because {cause}", step.attempt.name);
             reporter.log(role, "info", text, env);
             let (attempt, value, error) = (step.attempt.clone(), Payload::default(), String::new());
             return Admission::Answer(
@@ -48,10 +48,11 @@ impl CallLog {
                 Admission::Later
             };
         }
+        let is_first_attempt = step.attempt.number == 1;
         let run = |call: &Call, was_open| Admission::Run {
             execution: call.execution.clone(),
             key: call.origin.clone(),
-            was_open,
+            was_open: was_open || (is_first_attempt && call.awaits_lookup()),
         };
         let known = self.call(role, key);
         let is_recorded = step.begin
@@ -99,9 +100,21 @@ impl CallLog {
             step.has_waited = request.has_waited;
             return Admission::Later;
         }
-        let request = if matches!(ruling, Ruling::New) { self.keep_key(request) } else { request };
+        let mut request = if matches!(ruling, Ruling::New) { self.keep_key(request) } else { request };
+        let has_new_key = request.call.origin.is_none() && request.call.execution == self.execution(role);
+        if matches!(ruling, Ruling::New) && has_new_key && !self.take_offer(&mut request, step, env, reporter) {
+            return Admission::Blocked;
+        }
         self.enter(request, &ruling, env, reporter);
         self.call(role, step.attempt.step()).map_or(Admission::Later, |call| run(call, was_open))
+    }
+
+    /// Why a role must not compensate the step whose outcome has this `order`.
+    fn cause_to_skip(&self, order: u64) -> Option<&'static str> {
+        if order <= self.state.inherited {
+            return Some("the step is one of the fork's original");
+        }
+        self.state.has_undone_untaken(order).then_some("the step was compensated before")
     }
 
     /// Enters a callback. It claims a leftover only if the worker has made the same token.

@@ -16,6 +16,7 @@ use rekindle_statemachine::apps::rollback::{Change, Rollbacks};
 use rekindle_statemachine::ids::EntryTime;
 
 use super::index::Index;
+use crate::interactions::claims::offers::Offers;
 use crate::interactions::claims::rules::Item;
 use crate::journal::{Env, Reporter, Track};
 
@@ -82,6 +83,7 @@ pub(crate) struct CallLog {
     pub(crate) held: BTreeSet<LeftoverId>,
     /// The steps in doubt that were found to have had no effect. A late success may still prove that wrong.
     pub(crate) refuted: BTreeSet<LeftoverId>,
+    pub(crate) offers: Offers,
     /// The item that each member of a pool has last taken over.
     pub(crate) items: BTreeMap<RoleId, Item>,
     /// The number of claims in this assignment.
@@ -104,7 +106,8 @@ impl CallLog {
         let has_callbacks = state.calls().any(|it| it.kind() == Kind::Callback);
         let last_calls = state.leftovers().filter(|(.., it)| it.is_final || it.call.compensates().is_some());
         let ended_roles = last_calls.map(|(role, ..)| role).collect();
-        CallLog { state, requested, has_callbacks, ended_roles, outcomes, last_request, ..CallLog::default() }
+        let offers = Offers::of(&state);
+        CallLog { state, requested, has_callbacks, ended_roles, offers, outcomes, last_request, ..CallLog::default() }
     }
 
     /// Takes the pending rewind from a repeated assignment.
@@ -138,6 +141,7 @@ impl CallLog {
                 | Decision::Assess { note: DoubtNote::Call { .. }, .. }
                 | Decision::Draw { .. }
                 | Decision::Receipt { .. }
+                | Decision::Offer { .. }
                 | Decision::Unkeyed { is_leftover: false, .. },
             )
             | Change::Stage
@@ -146,6 +150,11 @@ impl CallLog {
             _ => _ = self.index.take(),
         }
         let withdrawn = self.state.apply(&change);
+        if let Change::Ledger(Decision::Offer { role, key, .. } | Decision::Claim { role, key, .. }) = &change
+            && let Some(call) = self.state.effects_of(*role).and_then(|it| it.call(key))
+        {
+            self.offers.note(*role, key, call);
+        }
         reporter.push(Record::Rollback(Box::new(change)));
         withdrawn
     }

@@ -66,6 +66,11 @@ pub(crate) fn step(track: &Track, step: &Step, execution: String) -> Call {
     }
 }
 
+/// The worker's digest of a step whose signature is incomplete.
+pub(crate) fn identity(step: &Step) -> Option<u64> {
+    step.call.as_ref()?.identity.clone().map(digest_of)
+}
+
 /// The fields of a child that feature level 6 has.
 pub(crate) fn released_child(track: &Track, request: &ChildRequest) -> Call {
     let arguments = Some(digests::of_child(&request.app, &request.sizes, &request.input));

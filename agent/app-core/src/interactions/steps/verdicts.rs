@@ -7,7 +7,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Attempt, Event, Reruns, StepOutcome, Verdict};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::effects::Call;
-use rekindle_statemachine::apps::rollback::ledger::{Decision, Doubt, DoubtNote, LeftoverId};
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Doubt, DoubtNote, LeftoverId, OfferState};
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::outcomes::{Cause, Lookup, Miss};
 
@@ -37,6 +37,7 @@ pub(crate) fn of_attempt(step: &Step, reported: Reported, env: &Env) -> Verdict 
             match (miss.cause, miss.lookup) {
                 (Cause::Interrupted, _) | (_, Some(Lookup::Failed)) => Verdict::Unknown,
                 (Cause::TimedOut, Some(_)) if !is_idempotent => Verdict::Unknown,
+                (Cause::Unsure, Some(_)) if !is_idempotent && env.rules.kept_keys => Verdict::Unknown,
                 _ => Verdict::Error,
             }
         }
@@ -108,6 +109,9 @@ impl CallLog {
             self.ensure_call(track, step, reporter);
         }
         self.set_doubt(role, key, doubt, env, reporter);
+        if let Some(miss) = miss {
+            self.assess_offer(role, step, miss, env, reporter);
+        }
     }
 
     /// The failure that answers a retry which the step had used up before a rollback. A claim answers only its first attempt.
@@ -133,6 +137,7 @@ impl CallLog {
         env: &Env,
         reporter: &mut Reporter,
     ) {
+        self.set_offer(role, attempt.step(), OfferState::Held, env, reporter);
         if was_called && attempt.number == 1 {
             self.suspect(role, attempt, env, reporter);
         } else if self.call(role, attempt.step()).is_some_and(|call| call.doubt == Some(Doubt::Detached)) {

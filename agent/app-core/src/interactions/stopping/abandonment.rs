@@ -5,7 +5,10 @@
 
 use rekindle_statemachine::apps::journal::{Event, Record, StopNote, Verdict};
 use rekindle_statemachine::apps::limits;
-use rekindle_statemachine::apps::rollback::ledger::{Decision, Memo, ReplayNote, STARTED_KEY};
+use rekindle_statemachine::apps::rollback::Change;
+use rekindle_statemachine::apps::rollback::ledger::{
+    Decision, Memo, OfferState, ReplayNote, STARTED_KEY, Untaken, UntakenNote,
+};
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 use rekindle_statemachine::printable::excerpt;
@@ -50,6 +53,12 @@ pub(crate) fn abandon(
     };
     instance.abandoned_calls.grace_ms = grace_ms.unwrap_or(0);
     instance.abandoned_calls.keys.insert(key.clone());
+    instance.abandoned_calls.untaken.insert(key.clone());
+    // The end of a running attempt decides about the step's offer.
+    let is_running = instance.steps.with_key(&format!("{key}/{attempt}")).any(|(_, step)| step.granted.is_some());
+    if settles && !is_running && track.recorded().is_none() {
+        calls.set_offer(track.role, &key, OfferState::Open, env, reporter);
+    }
     let may_have_ended = !is_pending || track.recorded().is_some();
     if may_have_ended && has_succeeded(track, calls, &key) {
         list((track, instance), &key, env, reporter, calls);
@@ -96,8 +105,20 @@ fn list_overlapping(
     }
 }
 
+/// Handles `unreceived`.
+pub(crate) fn note_loss(
+    (track, instance): (&Track, &mut Instance),
+    (key, is_untaken): (&str, bool),
+    env: &Env,
+    reporter: &mut Reporter,
+    calls: &mut CallLog,
+) {
+    instance.abandoned_calls.untaken.extend(is_untaken.then(|| key.to_owned()));
+    list((track, instance), key, env, reporter, calls);
+}
+
 /// Lists a success whose result is lost, unless it has been compensated.
-pub(crate) fn list(
+fn list(
     (track, instance): (&Track, &mut Instance),
     key: &str,
     env: &Env,
@@ -130,6 +151,10 @@ pub(crate) fn rejoin(
     let key = instance.matcher.key_of(key);
     set_interest(instance, &key, attempt, Interest::Awaited);
     instance.abandoned_calls.keys.remove(&key);
+    instance.abandoned_calls.untaken.remove(&key);
+    if track.recorded().is_none() {
+        calls.set_offer(track.role, &key, OfferState::Held, env, reporter);
+    }
     unlist(track, &key, env, reporter, calls);
 }
 
@@ -171,11 +196,38 @@ pub(crate) fn note_success(
     calls: &mut CallLog,
 ) {
     if let Some(undone) = key.strip_prefix(UNDO_KEY) {
-        unlist(track, undone, env, reporter, calls);
-    } else if instance.abandoned_calls.keys.contains(key)
-        && calls.call(track.role, key).is_some_and(|it| it.is_effect() && !it.is_unreceived)
-    {
+        return unlist(track, undone, env, reporter, calls);
+    }
+    let is_decided =
+        || calls.state.effects_of(track.role).and_then(|it| it.untaken.get(key)).is_some_and(Untaken::is_decided);
+    if !instance.abandoned_calls.keys.contains(key) || is_decided() {
+        return;
+    }
+    if calls.call(track.role, key).is_some_and(|it| it.is_effect() && !it.is_unreceived) {
         calls.decide(Decision::Receipt { role: track.role, key: key.to_owned(), is_unreceived: true }, env, reporter);
+        reporter.flush();
+    }
+    if instance.abandoned_calls.untaken.contains(key) {
+        note_untaken(track, key, env, reporter, calls);
+    }
+}
+
+/// Stores what the [session's end](crate::supervisor::effects::untaken) needs to compensate a success that no code has taken.
+fn note_untaken(track: &Track, key: &str, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
+    let role = track.role;
+    let applies = env.rules.untaken_results && env.stop.is_none() && calls.edition_rules(role, env).settles_calls;
+    let Some(effects) = calls.state.effects_of(role).filter(|_| applies) else { return };
+    let is_new =
+        effects.untaken.get(key).map_or(effects.untaken.len() < limits::DISPLACED_CALLS, |step| step.outcome.is_none());
+    if !is_new || effects.call(key).is_none_or(|call| !call.has_compensation()) {
+        return;
+    }
+    let last = track.events().iter().filter_map(Event::outcome).rfind(|outcome| outcome.attempt.step() == key);
+    // A fork compensates nothing of its original.
+    if let Some(outcome) = last.filter(|it| it.verdict == Verdict::Ok && it.order > calls.state.inherited) {
+        let note = UntakenNote::Found(outcome.order);
+        calls.decide(Decision::Untaken { role, key: key.to_owned(), note }, env, reporter);
+        calls.change(Change::Late { role, outcome: outcome.clone() }, reporter);
         reporter.flush();
     }
 }
@@ -198,7 +250,8 @@ pub(crate) fn reconcile(
         return;
     }
     instance.abandoned_calls.delayed.clear();
-    let keys = &mut instance.abandoned_calls.keys;
+    calls.offers.prune(&calls.state);
+    let Abandoned { keys, untaken, .. } = &mut instance.abandoned_calls;
     let mut listed = calls.state.calls_of(track.role).filter(|(_, call)| call.is_unreceived).peekable();
     let since = if listed.peek().is_some() { track.resume_position() } else { 0 };
     let received = listed.filter(|(key, call)| call.position >= since && !keys.contains(*key));
@@ -206,6 +259,7 @@ pub(crate) fn reconcile(
         unlist(track, &key, env, reporter, calls);
     }
     keys.retain(|key| calls.call(track.role, key).is_some());
+    untaken.retain(|key| keys.contains(key));
 }
 
 /// Cancels the abandoned children that the cluster knows of.

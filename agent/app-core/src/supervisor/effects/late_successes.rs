@@ -27,7 +27,7 @@ pub(crate) struct Held {
 
 /// Whether no other run of the step can have taken this effect for its own.
 pub(crate) fn is_unshared(late: &LateSuccess) -> bool {
-    late.abandoned || !(late.idempotent || late.has_lookup)
+    late.abandoned || !(late.idempotent || late.has_lookup || late.keyed)
 }
 
 /// Whether the report of the attempt's timeout has yet to arrive, because its connection was lost.
@@ -80,7 +80,8 @@ pub(crate) fn accept(slot: &Slot, env: &Env, stores: &mut Stores, late: &LateSuc
         let outcomes = slot.track.events().iter().filter_map(Event::outcome);
         let own = outcomes.rev().find(|it| known.is_some_and(|(key, _)| it.attempt.step() == key));
         // A lookup that came too early has found nothing, and the step has failed since.
-        let was_missed = late.has_lookup && !runs_again(key) && own.is_some_and(|it| it.verdict != Verdict::Ok);
+        let is_running = runs_again(known.map_or(key, |(key, _)| key));
+        let was_missed = late.has_lookup && !is_running && own.is_some_and(|it| it.verdict != Verdict::Ok);
         if !(is_unshared(late) || was_missed || calls.refuted.contains(&(role, id.clone()))) {
             return None;
         }

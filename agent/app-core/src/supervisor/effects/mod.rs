@@ -9,3 +9,4 @@ pub(crate) mod losses;
 pub(crate) mod reordering;
 pub(crate) mod repairs;
 pub(crate) mod unrecorded;
+pub(crate) mod untaken;

@@ -84,6 +84,8 @@ pub(super) enum Trouble {
     Lost,
     /// As `Lost`, but the worker then reports a late success.
     Late,
+    /// Its first run acts and loses the reply. The role itself then makes an equal call, under another key of its journal.
+    Unanswered,
 }
 
 impl Trouble {

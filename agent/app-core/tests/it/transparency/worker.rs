@@ -257,7 +257,8 @@ impl Instance {
         let key = format!("{role}:{key}@{}", running.execution);
         let (action, settles) = (request.action, self.ledger.settle.is_some());
         if settles && !action.is_idempotent() {
-            let nothing = Miss { cause: Cause::Raised, lookup: Some(Lookup::Empty), retry: false, pause: false };
+            let nothing =
+                Miss { cause: Cause::Raised, lookup: Some(Lookup::Empty), retry: false, pause: false, keyed: true };
             return outside.look_up(&key).map_or((0, Some(nothing)), |effect| (effect, None));
         }
         let retry = !action.is_given_up();
@@ -266,11 +267,16 @@ impl Instance {
         let looks_up = running.is_in_doubt || (*attempt > 1 && action.trouble == Some(Trouble::Slow));
         let lookup = (!action.is_idempotent()).then_some(if looks_up { Lookup::Empty } else { Lookup::Unused });
         let raises = matches!(trouble, Some(Trouble::Flaky | Trouble::Reset));
-        let failure = trouble.map(|_| Miss {
-            cause: if raises { Cause::Raised } else { Cause::TimedOut },
+        let failure = trouble.map(|trouble| Miss {
+            cause: match trouble {
+                Trouble::Flaky | Trouble::Reset => Cause::Raised,
+                Trouble::Slow | Trouble::Lost | Trouble::Late => Cause::TimedOut,
+                Trouble::Unanswered => Cause::Unsure,
+            },
             lookup,
-            retry,
+            retry: retry && trouble != Trouble::Unanswered,
             pause: false,
+            keyed: true,
         });
         if trouble == Some(Trouble::Flaky) {
             return (0, failure);
@@ -584,6 +590,11 @@ impl Instance {
         if call.request.action.is_given_up() {
             self.advance(call.task, context.outside);
             return self.play(context);
+        }
+        if call.request.action.trouble == Some(Trouble::Unanswered) {
+            let key = self.key(call.request.action.kind);
+            let request = Request { key: key.clone(), ..call.request };
+            return self.attempt(Call { task: call.task, key, attempt: 1, request }, context.outside);
         }
         let key = format!("{}/{}{BACKOFF_KEY}", call.key, call.attempt);
         let request = self.await_answer(Pending::Backoff(call));

@@ -107,6 +107,7 @@ class RoleTask(asyncio.Task[Any]):
         maker = introspection.maker_of(fn)
         self._callbacks_left += 1
         self.rekindle_result.is_owed |= maker in ("gather", "shield")
+        self.rekindle_result.has_block_failed = introspection.failure_of_block(fn, maker) or self.rekindle_result.has_block_failed
         if maker == "shield":
             self._is_shielded = True
             self.is_cleanup |= introspection.is_made_by_shield(self)
@@ -178,13 +179,15 @@ class Tasks:
         task.has_effects = True
         return task.is_protected
 
-    def note_result(self, key: str, discard: Callable[[], None]) -> None:
+    def note_result(self, key: str, discard: Callable[[], None], is_reversible: bool = False) -> None:
         """Notes that the calling method of `ctx` returns a success, which a cancelled `gather` may yet drop."""
         task = asyncio.current_task()
         if self.settles_calls and isinstance(task, RoleTask) and introspection.is_bare_branch(task):
             task.on_discard, task.is_wrapped = discard, introspection.is_wrapped(task)
         if self._link.losses is not None:
             self._link.losses.successes[key] = self._link.last_request
+            if is_reversible:
+                self._link.losses.reversible.add(key)
         while isinstance(task, RoleTask):
             task.rekindle_result.keys.append(key)
             task = task.creator
@@ -265,8 +268,10 @@ class Tasks:
                 self.is_unordered = True
                 self._link.hold_effects().note_failure()
                 losses.note_ended_block(losses.successes)
-            elif task.rekindle_result.keys and not task.cancelled() and asyncio.Task.result(task) is not None:
-                losses.results.append(task.rekindle_result)
+            elif (result := task.rekindle_result).keys:
+                result.has_value = not task.cancelled() and asyncio.Task.result(task) is not None
+                if result.has_value or (result.has_block_failed and losses.reversible):
+                    losses.results.append(result)
         if not self._link.is_gone:
             self._link.note_activity()
             self.notify()

@@ -6,6 +6,7 @@ from typing import Literal, NamedTuple
 
 from ...errors import OutcomeUnknown, terminal_error
 from .call import Call
+from .lost_replies import is_lost_reply
 
 Cause = Literal["raised", "terminal", "unsure", "timed_out", "unstorable", "interrupted"]
 Lookup = Literal["unused", "failed", "empty"]
@@ -17,6 +18,8 @@ class Miss(NamedTuple):
     cause: Cause
     lookup: Lookup | None
     retry: bool
+    keyed: bool = False
+    """The code has read its idempotency key."""
 
     def released_outcome(self, call: Call) -> str:
         """The `outcome` of that frame, for the agents of releases that ignore `failure`."""
@@ -30,6 +33,6 @@ class Miss(NamedTuple):
 
 def cause_of(error: BaseException) -> Cause:
     """Classifies what the code of a step has raised."""
-    if isinstance(error, OutcomeUnknown):
+    if isinstance(error, OutcomeUnknown) or is_lost_reply(error):
         return "unsure"
     return "raised" if terminal_error(error) is None else "terminal"

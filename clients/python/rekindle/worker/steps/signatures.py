@@ -152,6 +152,16 @@ def identity(call: Call, signature: dict[str, Any] | None) -> str:
     return blake2b(text, digest_size=12).hexdigest()
 
 
+def retry_identity(call: Call, signature: dict[str, Any]) -> str | None:
+    """The digest by which the agent recognises the retry of a step in doubt, if the signature omits something."""
+    if call.readonly or call.is_untracked or call.varies == ALL or not ("opaque" in signature or "varies" in signature):
+        return None
+    from .requests import Request
+
+    request = Request(call)
+    return None if request.is_opaque else request.digest
+
+
 def _walk(run: RoleRun) -> type[Digests]:
     """A role changes its rules at a checkpoint, after which no earlier record is compared."""
     return Digests if run.rules.reads_whole_objects else released.Digests

@@ -351,6 +351,8 @@ class Step:
             fields += ',"marker":true'
         if call.compensation is not None and (intent := intents.describe(call)):
             fields += f',"intent":{intent}'
+        if self._signed and (identity := signatures.retry_identity(call, self._signed)):
+            fields += f',"identity":"{identity}"'
         is_exposed = "exposed" in run.start
         # A role that no failure rolls back pays for the digest only while it has a callback to hand out.
         if not (is_exposed or (run.checkpoint.holds and run.tokens)):

@@ -118,6 +118,7 @@ class Straggler:
             "has_lookup": call.unknown is not None,
             "abandoned": not self._has_failed,
             "unkeyed": call.is_unkeyed,
+            "keyed": call.has_read_key,
             "rerouted": self._lease is not run.resources.lease,
             "content_type": encoded[0],
         }

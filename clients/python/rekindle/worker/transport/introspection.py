@@ -151,6 +151,20 @@ def maker_of(callback: object) -> str:
     return getattr(callback, "__qualname__", "").partition(".")[0] if getattr(callback, "__module__", "") == "asyncio.tasks" else ""
 
 
+def failure_of_block(callback: Any, maker: str) -> Callable[[], bool] | None:
+    """If the callback is that of a `gather` or a task group, returns a function that tells whether that block has raised."""
+    if maker == "gather":
+        # The variable is set only once all members have their callbacks.
+        outer = dict(zip(callback.__code__.co_freevars, callback.__closure__ or ())).get("outer")
+        return outer and (lambda: _has_failed(outer.cell_contents))
+    group = getattr(callback, "__self__", None)
+    return (lambda: bool(getattr(group, "_aborting", False))) if isinstance(group, getattr(asyncio, "TaskGroup", ())) else None
+
+
+def _has_failed(future: Any) -> bool:
+    return future is not None and (future.cancelled() or has_raised(future))
+
+
 def is_made_by_shield(task: Any) -> bool:
     """Whether `asyncio.shield`, which has called this function's caller, was given a coroutine of the app, and not a task."""
     frame = sys._getframe(2)

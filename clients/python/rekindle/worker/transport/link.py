@@ -105,17 +105,17 @@ class Link:
         else:
             self.holdback.add_abandonment(request, header)
         if self.losses is not None:
-            self._list(self.losses.take_overlapping(first_request))
+            self._list(self.losses.take_overlapping(first_request), "")
 
     def report_losses(self) -> None:
         """Has the agent list the results that no code has taken."""
         if self.losses is not None and not (self.is_closed or self.is_cancelled):
-            self._list(self.losses.untaken())
+            self._list(self.losses.untaken(), ',"untaken":true')
             self.losses = Losses()
 
-    def _list(self, keys: list[str]) -> None:
+    def _list(self, keys: list[str], fields: str) -> None:
         for key in keys if "unreceived" in self._start.get("ledger", ()) else ():
-            self.write(f'{{"type":"unreceived","key":{quote(key)}}}')
+            self.write(f'{{"type":"unreceived","key":{quote(key)}{fields}}}')
 
     def hold_effects(self) -> Holdback:
         """Passes all further requests for effects through the holdback."""

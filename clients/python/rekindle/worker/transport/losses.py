@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 
@@ -15,6 +15,16 @@ class Result:
     """The steps and children that have succeeded in the task and in those that it created, until the result is taken."""
     is_owed: bool = False
     """A waiter is about to take it, or has left without it."""
+    has_value: bool = False
+    """The task has returned something other than None."""
+    has_block_failed: Callable[[], bool] | None = None
+    """Is set for a member of a `gather` or a task group."""
+
+    def lost_keys(self, reversible: set[str]) -> list[str]:
+        """A task without a value may have stored its results elsewhere, so only a failed block loses them."""
+        if self.is_owed and self.has_value:
+            return self.keys
+        return [key for key in self.keys if key in reversible] if self.has_block_failed and self.has_block_failed() else []
 
 
 class Losses:
@@ -22,6 +32,8 @@ class Losses:
 
     def __init__(self) -> None:
         self.results: list[Result] = []
+        self.reversible: set[str] = set()
+        """The keys of the successes that have a compensation."""
         self.successes: dict[str, int] = {}
         """The last request before each, by its key."""
         self._of_ended_blocks: list[tuple[int, str]] = []
@@ -42,4 +54,4 @@ class Losses:
 
     def untaken(self) -> list[str]:
         """The successes behind the results that no waiter has taken."""
-        return list(dict.fromkeys(key for result in self.results if result.is_owed for key in result.keys))
+        return list(dict.fromkeys(key for result in self.results for key in result.lost_keys(self.reversible)))

@@ -30,6 +30,7 @@ export class Activity {
   readonly #reported = new Set<Running>();
   #isStopping = false;
   #holds = 0;
+  readonly #onReleased: (() => void)[] = [];
 
   constructor(
     private readonly onActivity: () => void,
@@ -102,12 +103,18 @@ export class Activity {
       isHeld = false;
       clear();
       this.#holds -= 1;
+      if (this.#holds === 0) for (const resolve of this.#onReleased.splice(0)) resolve();
       this.onActivity();
       this.onEnd();
     };
     const clear = after(ms, release);
     this.#holds += 1;
     return release;
+  }
+
+  /** Waits for the end of the last `hold`. */
+  released(): Promise<void> {
+    return new Promise((resolve) => this.#onReleased.push(resolve));
   }
 
   /** Aborts the signals of all attempts. Those of an abandoned round count as ended. */

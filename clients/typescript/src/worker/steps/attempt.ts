@@ -26,6 +26,7 @@ import { CHANGED, type Compensations } from "./compensations.js";
 import { attempts } from "./declarations.js";
 import type { Effect, Environment } from "./environment.js";
 import { reportLate } from "./late.js";
+import type { Losses } from "./losses.js";
 import { causeOf, releasedOutcome } from "./misses.js";
 import { Observation } from "./observation.js";
 import { checkNestedLimit } from "./nested-limits.js";
@@ -44,6 +45,7 @@ const IS_DEV = Boolean(process.env["REKINDLE_DEV_ROOT"]);
 export interface StepOwner extends Recorder, Ambient {
   readonly app: App;
   readonly activity: Activity;
+  readonly losses: Losses;
   readonly compensations: Compensations;
   readonly spans: RoleSpans | undefined;
 }
@@ -225,6 +227,8 @@ export class RunningAttempt implements Running {
   async #run(): Promise<unknown> {
     const { plan, instance } = this;
     if (this.#isLookingUp && plan.unknown !== undefined) {
+      // The call that this one retries may still run, and the lookup would miss its effect.
+      if (this.identity.key !== undefined && instance.activity.isHeld) await instance.activity.released();
       try {
         return await this.#call(plan.unknown, { ...plan.effect, kind: "lookup" });
       } catch (error) {
@@ -386,6 +390,7 @@ export class RunningAttempt implements Running {
       has_lookup: plan.unknown !== undefined,
       abandoned: this.#isAbandoned,
       unkeyed: this.#isUnkeyed,
+      keyed: this.#hasReadKey,
     };
     return reportLate(instance, [success, result], (execution, environment) => this.#undo(value, this.#key, execution, environment));
   }
@@ -462,7 +467,7 @@ export class RunningAttempt implements Running {
 
   #miss(cause: Miss["cause"], retry = false): Miss {
     const lookup = this.#foundNothing ? "empty" : this.#isLookingUp ? "failed" : "unused";
-    const miss: Miss = { cause, lookup: this.plan.unknown && lookup, retry };
+    const miss: Miss = { cause, lookup: this.plan.unknown && lookup, retry, keyed: this.#hasReadKey || undefined };
     return retry && this.plan.retry?.pausesAfter(this.number) ? { ...miss, pause: true } : miss;
   }
 

@@ -3,9 +3,10 @@
 import { OutcomeUnknown, TerminalError } from "../../errors.js";
 import type { Miss, Outcome } from "../transport/frames.js";
 import type { StepPlan } from "./plan.js";
+import { isLostReply } from "./replies.js";
 
 export function causeOf(thrown: unknown): Miss["cause"] {
-  if (thrown instanceof OutcomeUnknown) return "unsure";
+  if (thrown instanceof OutcomeUnknown || isLostReply(thrown)) return "unsure";
   return thrown instanceof TerminalError ? "terminal" : "raised";
 }
 

@@ -204,6 +204,7 @@ export class Step {
     } else {
       const value = decodeResult({ contentType, body });
       if (!this.#hasCaller) this.#unreceived = [value];
+      else if (undo) instance.losses.noteSuccess(this.#requestedKey, this.answer.promise, value);
       this.answer.resolve(value);
     }
   }

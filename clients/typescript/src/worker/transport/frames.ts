@@ -117,6 +117,8 @@ export interface Start {
     reference?: number;
     /** Set from feature level 9 on. */
     stops?: boolean;
+    /** Whether the agent accepts `unreceived`. */
+    unreceived?: boolean;
     /** Whether a `callback` may have a `link`. */
     links?: boolean;
     /** Whether a step may have a `post`, and whether the agent accepts `heartbeat`. */
@@ -288,6 +290,7 @@ export type FromWorker =
   | { type: "done"; compensations: boolean; error?: string }
   | { type: "failed"; error: string; traceback: string; diverged?: boolean }
   | { type: "checkpoint"; stopped?: boolean }
+  | { type: "unreceived"; key: string; untaken: true }
   | { type: "abandon"; key: string; attempt: number; grace_ms: number | undefined; interrupted: true | undefined }
   | { type: "rejoin"; key: string; attempt: number }
   | { type: "omitted"; name: string; error: string | undefined }
@@ -308,6 +311,8 @@ export interface Miss {
   lookup: "unused" | "failed" | "empty" | undefined;
   retry: boolean;
   pause?: true;
+  /** The code has read its idempotency key. */
+  keyed?: true | undefined;
 }
 
 export interface LateSuccess {
@@ -322,6 +327,7 @@ export interface LateSuccess {
   has_lookup: boolean;
   abandoned: boolean;
   unkeyed: boolean;
+  keyed: boolean;
 }
 
 export interface UndoFrame {

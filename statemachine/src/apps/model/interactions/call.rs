@@ -3,6 +3,7 @@
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
+use super::ledger::KeyOffer;
 use super::ledger::precedence::Precedence;
 use super::signature::Signature;
 use super::timers::Deadline;
@@ -44,6 +45,8 @@ pub struct Call {
     /// It has succeeded after its caller stopped waiting, and is neither claimed nor compensated.
     pub is_unreceived: bool,
     pub heartbeat: Option<Box<Heartbeat>>,
+    /// Set for a step in doubt that an equal call can continue, and for that call.
+    pub offer: Option<KeyOffer>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

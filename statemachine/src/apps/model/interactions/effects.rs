@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 pub use super::call::{Call, Detail, Form, Moment, Settlement, StepDetail};
 use super::ledger::{
     Class, Deadline, Disposition, Doubt, Draws, Holdings, Kind, Predecessors, RepairState, Replays, Standing, Supplied,
+    Untaken,
 };
 use crate::apps::model::{Attempt, Checkpoint, Cut, Event, Origin, Payload, Status, StepOutcome, Verdict, limits};
 
@@ -32,7 +33,7 @@ pub struct Effects {
     /// The stable return of a nondeterministic role, with its result. The journal stays, for compensations, rewinds and forks.
     pub returned: Option<Box<Checkpoint>>,
     pub(crate) replays: Option<Box<Replays>>,
-    /// The reversible steps in doubt from before the role's checkpoint, by key.
+    /// The steps in doubt from before the role's checkpoint that a stop can compensate or an equal call can continue, by key.
     pub(crate) passed_doubts: BTreeMap<String, Call>,
     /// The reversible leftovers in doubt that were reported and withdrawn, with their keys. Their code may still succeed.
     pub(crate) listed_doubts: Vec<(String, Call)>,
@@ -43,6 +44,8 @@ pub struct Effects {
     pub retries: BTreeMap<String, Displaced>,
     /// The results that operators have supplied, by the key of the step.
     pub supplied: BTreeMap<String, Supplied>,
+    /// The reversible steps whose results no code has taken, by key.
+    pub untaken: BTreeMap<String, Untaken>,
 }
 
 impl Effects {
@@ -124,6 +127,9 @@ impl Effects {
 
     /// Records the outcome of a step that was running at the rollback.
     pub(crate) fn complete(&mut self, outcome: &StepOutcome) {
+        if self.complete_untaken(outcome) {
+            return;
+        }
         if let Some(step) = self.displaced.get_mut(outcome.attempt.step()) {
             step.open = None;
             if outcome.verdict == Verdict::Ok || !step.call.is_idempotent() {
@@ -156,11 +162,13 @@ impl Effects {
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Payload> {
-        self.displaced.values_mut().flat_map(|step| &mut step.outcomes).map(|outcome| &mut outcome.value)
+        let untaken = self.untaken.values_mut().filter_map(|step| step.outcome.as_mut());
+        self.displaced.values_mut().flat_map(|step| &mut step.outcomes).chain(untaken).map(|outcome| &mut outcome.value)
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &Payload> {
-        self.displaced.values().flat_map(|step| &step.outcomes).map(|outcome| &outcome.value)
+        let untaken = self.untaken.values().filter_map(|step| step.outcome.as_ref());
+        self.displaced.values().flat_map(|step| &step.outcomes).chain(untaken).map(|outcome| &outcome.value)
     }
 }
 

@@ -16,6 +16,7 @@ mod displacement;
 mod doubts;
 mod draws;
 mod edition;
+mod offers;
 pub(super) mod precedence;
 mod receipts;
 mod renewals;
@@ -26,6 +27,7 @@ mod rewinds;
 mod spent;
 mod standing;
 mod terms;
+mod untaken;
 mod urls;
 
 use rekindle_protocol::image::RoleId;
@@ -37,11 +39,13 @@ pub use self::causality::Link;
 pub(crate) use self::draws::Holdings;
 pub use self::draws::{Batch, Draws};
 pub use self::edition::EditionRules;
+pub use self::offers::{Guard, KeyOffer, OfferState};
 pub use self::precedence::{Precedence, Predecessors};
 pub use self::replays::{Dispute, Memo, ReplayNote, Replays};
 pub use self::standing::Standing;
 use self::standing::Transition;
 pub use self::terms::{Disposition, RepairState, Supplied, Supply, Terms, Validity};
+pub use self::untaken::{Untaken, UntakenNote, UntakenState};
 pub use super::call::{Doubt, Heartbeat, Kind, interaction_id, round_of, split_id};
 use super::effects::Displaced;
 pub use super::timers::Deadline;
@@ -114,6 +118,10 @@ pub enum Decision {
     Heartbeat { role: RoleId, key: String, json: String },
     /// In a repair, the callbacks and links with these names need an operator's decision. From feature level 11 on.
     ChangedUrls(Vec<String>),
+    /// Sets [`Call::offer`] for the call with this key. From feature level 12 on.
+    Offer { role: RoleId, key: String, offer: Option<KeyOffer> },
+    /// About the step with this key. From feature level 12 on.
+    Untaken { role: RoleId, key: String, note: UntakenNote },
 }
 
 impl Decision {
@@ -136,6 +144,8 @@ impl Decision {
             | Decision::Spent { role, .. }
             | Decision::Receipt { role, .. }
             | Decision::Heartbeat { role, .. }
+            | Decision::Offer { role, .. }
+            | Decision::Untaken { role, .. }
             | Decision::Replay { role, .. }
             | Decision::Assess { role, .. }
             | Decision::Return { role, .. } => vec![*role],
@@ -151,7 +161,11 @@ impl Decision {
             }
             Decision::Draw { batch, .. } => size_of_val(batch),
             Decision::StopRoles(roles) => size_of_val(&roles[..]),
-            Decision::Skip { key, .. } | Decision::Unkeyed { key, .. } | Decision::Receipt { key, .. } => key.len(),
+            Decision::Skip { key, .. }
+            | Decision::Unkeyed { key, .. }
+            | Decision::Receipt { key, .. }
+            | Decision::Offer { key, .. }
+            | Decision::Untaken { key, .. } => key.len(),
             Decision::Heartbeat { key, json, .. } => key.len() + json.len(),
             Decision::Sweep { kept: names, .. } | Decision::ChangedUrls(names) => names.iter().map(String::len).sum(),
             Decision::Replay { note, .. } => note.bytes(),

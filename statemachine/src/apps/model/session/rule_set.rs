@@ -51,6 +51,8 @@ pub struct Rules {
     pub known_requests: bool,
     pub outgoing_signals: bool,
     pub heartbeats: bool,
+    pub kept_keys: bool,
+    pub untaken_results: bool,
     /// An on-demand role may wait for a message after its last one.
     pub idle_receives: bool,
     pub explicit_choices: bool,
@@ -90,6 +92,8 @@ impl Rules {
             known_requests: level.has(Feature::KnownRequests),
             outgoing_signals: level.has(Feature::OutgoingSignals),
             heartbeats: level.has(Feature::Heartbeats),
+            kept_keys: level.has(Feature::KeptKeys),
+            untaken_results: level.has(Feature::UntakenResults),
             idle_receives: level.has(Feature::SharedProtocols),
             explicit_choices: level.has(Feature::ExplicitChoices),
         }

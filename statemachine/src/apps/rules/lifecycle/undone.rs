@@ -1,10 +1,12 @@
-//! Resumes a session whose operator has undone some of its leftovers, or has decided about the effects and answers of a repair.
+//! Resumes a session whose operator has undone some of its leftovers, or has decided about the effects and answers of a repair
+//! or about the steps whose results no code has taken.
 
+use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 
 use super::control::control;
 use crate::apps::model::interactions::effects::Displaced;
-use crate::apps::model::interactions::ledger::{Choices, Class, LeftoverId, Standing};
+use crate::apps::model::interactions::ledger::{Choices, Class, LeftoverId, Standing, UntakenState};
 use crate::apps::model::{Action, AppSession, Consent, limits, truncated};
 use crate::apps::rules::context::{ApplyContext, unfinished};
 use crate::apps::rules::flow::remnants;
@@ -27,9 +29,14 @@ pub(crate) fn resume(
     remnants::check_vacated(context, session)?;
     let network = session.network(context.state.spec_of(session));
     let leftovers = undone.iter().map(|name| find(session, network, name)).collect::<Result<Vec<_>, _>>()?;
+    let kept = find_kept(session, network, choices)?;
     let (generation, now) = (session.generation, context.now);
     late_answers::decide(context, id, (choices, confirmed), &leftovers)?;
     context.change(generation, |session, _, _| {
+        for (role, key, call) in &kept {
+            session.log_line(*role, "info", format!("an operator has kept {call}"), now);
+            session.rollbacks_mut().keep_untaken(*role, key);
+        }
         for id in &leftovers {
             let Some(call) = session.rollbacks_mut().leftover(id).map(|it| it.call.describe()) else { continue };
             session.log_line(id.0, "info", format!("an operator has undone {call}"), now);
@@ -38,6 +45,31 @@ pub(crate) fn resume(
         }
     })?;
     control(context, id, Action::Resume, "")
+}
+
+/// The role, key and description of each untaken step that the operator keeps. A name selects all such steps, and `ROLE:KEY` one.
+fn find_kept(
+    session: &AppSession,
+    network: &Network,
+    choices: &Choices,
+) -> Result<Vec<(RoleId, String, String)>, Refusal> {
+    let untaken = session.past.rollbacks.iter().flat_map(|ledger| ledger.untaken());
+    let shown: Vec<_> = untaken.filter(|(.., step)| step.state == UntakenState::Shown).collect();
+    let mut kept = Vec::new();
+    for name in choices.kept.iter().filter(|_| !shown.is_empty()) {
+        let before = kept.len();
+        for (role, key, step) in &shown {
+            if step.call.name == *name || format!("{}:{key}", network.role_name(*role)) == *name {
+                kept.push((*role, (*key).clone(), step.call.describe()));
+            }
+        }
+        if kept.len() == before {
+            let name = excerpt(name, limits::NAME_BYTES);
+            let hint = "give a step's name, or the `ROLE:KEY` that the pause shows in brackets";
+            return Err(Refusal::Invalid(format!("`{name}` names no step of this pause\nhint: {hint}")));
+        }
+    }
+    Ok(kept)
 }
 
 /// The leftover with this name, or with this `ROLE:ID`.

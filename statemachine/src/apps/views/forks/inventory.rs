@@ -259,6 +259,7 @@ impl Saved {
         let settles_calls = self.rollbacks.as_ref().is_some_and(|it| it.edition_rules(role).settles_calls);
         match owner.summary.status {
             _ if settles_calls && later().any(undoes_it) => Footprint::Undone,
+            _ if self.rollbacks.as_ref().is_some_and(|it| it.has_undone_untaken(outcome.order)) => Footprint::Undone,
             Status::Terminated if owner.has_stopped => Footprint::PartlyUndone,
             _ if owner.has_stopped || was_rolled_back => Footprint::Undone,
             _ if owner.is_finished() => Footprint::Lasting,

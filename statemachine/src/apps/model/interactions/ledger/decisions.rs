@@ -48,20 +48,7 @@ impl Rollbacks {
             }
             Decision::Pivot => self.pivot(),
             Decision::Claim { role, key, leftover, call, is_unverified } => {
-                if *is_unverified {
-                    self.orphan(leftover);
-                }
-                let claimed = self.of(leftover.0).displaced.remove(&leftover.1);
-                // The agent may not know the id under which a child has started.
-                let child = claimed.as_ref().map(|it| &it.call).filter(|it| it.is_child() && call.is_child());
-                let detail = child.unwrap_or(call).detail.clone();
-                let doubt = claimed.as_ref().filter(|it| it.success().is_none()).and_then(|it| it.call.doubt);
-                let is_unkeyed = claimed.as_ref().is_some_and(|it| it.call.is_unkeyed);
-                if let Some(claimed) = claimed.filter(|it| it.is_disturbed || *is_unverified || call.is_reported) {
-                    self.report(leftover.0, &claimed);
-                }
-                let call = Call { detail, doubt, is_unkeyed, ..(**call).clone() };
-                self.of(*role).calls.insert(key.clone(), Box::new(call));
+                self.claim((*role, key), leftover, call, *is_unverified);
                 Vec::new()
             }
             Decision::Accept(leftovers) => self.accept(leftovers),
@@ -108,6 +95,14 @@ impl Rollbacks {
                 self.note_heartbeat(*role, key, json);
                 Vec::new()
             }
+            Decision::Offer { role, key, offer } => {
+                self.of(*role).note_offer(key, *offer);
+                Vec::new()
+            }
+            Decision::Untaken { role, key, note } => {
+                self.note_untaken(*role, key, *note);
+                Vec::new()
+            }
             Decision::Sweep { .. } => Vec::new(),
             Decision::Replay { role, note } => {
                 self.note_replay(*role, note.clone());
@@ -123,6 +118,24 @@ impl Rollbacks {
         withdrawn
     }
 
+    fn claim(&mut self, (role, key): (RoleId, &str), leftover: &LeftoverId, call: &Call, is_unverified: bool) {
+        if is_unverified {
+            self.orphan(leftover);
+        }
+        let claimed = self.of(leftover.0).displaced.remove(&leftover.1);
+        // The agent may not know the id under which a child has started.
+        let child = claimed.as_ref().map(|it| &it.call).filter(|it| it.is_child() && call.is_child());
+        let detail = child.unwrap_or(call).detail.clone();
+        let doubt = claimed.as_ref().filter(|it| it.success().is_none()).and_then(|it| it.call.doubt);
+        let offer = claimed.as_ref().filter(|it| it.success().is_none()).and_then(|it| it.call.offer);
+        let is_unkeyed = claimed.as_ref().is_some_and(|it| it.call.is_unkeyed);
+        if let Some(claimed) = claimed.filter(|it| it.is_disturbed || is_unverified || call.is_reported) {
+            self.report(leftover.0, &claimed);
+        }
+        let call = Call { detail, doubt, is_unkeyed, offer, ..call.clone() };
+        self.of(role).calls.insert(key.to_owned(), Box::new(call));
+    }
+
     fn note_heartbeat(&mut self, role: RoleId, key: &str, json: &str) {
         if let Some(call) = self.of(role).calls.get_mut(key) {
             call.heartbeat = Some(Box::new(Heartbeat { execution: call.execution.clone(), json: json.to_owned() }));
@@ -131,9 +144,14 @@ impl Rollbacks {
 
     /// Whether it needs `Feature::Heartbeats`.
     pub(crate) fn uses_heartbeats(&self) -> bool {
+        self.all_calls().any(|call| call.heartbeat.is_some())
+    }
+
+    /// Those in the journals, and those that cuts and checkpoints have left.
+    pub(super) fn all_calls(&self) -> impl Iterator<Item = &Call> {
         let displaced = self.leftovers().map(|(.., it)| it).chain(self.retries().map(|(_, it)| it));
         let doubted = self.effects.values().flat_map(|it| it.doubted().chain(it.listed_doubts())).map(|(_, call)| call);
-        self.calls().chain(displaced.map(|it| &it.call)).chain(doubted).any(|call| call.heartbeat.is_some())
+        self.calls().chain(displaced.map(|it| &it.call)).chain(doubted)
     }
 
     fn overtake(&mut self, role: RoleId) -> Vec<LeftoverId> {

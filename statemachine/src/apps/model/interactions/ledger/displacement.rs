@@ -87,6 +87,7 @@ impl Rollbacks {
             let (number, inherited, unrecorded) = (self.count, self.inherited, self.unrecorded);
             let effects = self.of(cut.role);
             let mut fresh = effects.take_past(cut, (&removed, &open), unrecorded);
+            effects.cut_untaken(&mut fresh);
             for (key, step) in fresh.iter_mut().filter(|(_, it)| origin == Origin::Rewind && it.call.stands_for_start())
             {
                 step.open = step.open.take().or_else(|| step.outcomes.is_empty().then(|| format!("{key}/1")));

@@ -89,6 +89,7 @@ impl Effects {
         self.listed_doubts.clear();
         self.retries.clear();
         self.supplied.clear();
+        self.untaken.clear();
         for call in self.calls.values_mut() {
             call.doubt = call.doubt.and(Some(Doubt::Detached));
             call.is_unreceived = false;
@@ -102,7 +103,9 @@ impl Rollbacks {
         match note {
             DoubtNote::Call { key, doubt } => {
                 effects.passed_doubts.remove(key);
-                effects.calls.get_mut(key).into_iter().for_each(|call| call.doubt = *doubt);
+                if let Some(call) = effects.calls.get_mut(key) {
+                    (call.doubt, call.offer) = (*doubt, doubt.and(call.offer));
+                }
             }
             DoubtNote::Leftover { id, doubt } => {
                 effects.displaced.get_mut(id).into_iter().for_each(|leftover| leftover.call.doubt = *doubt);
@@ -110,7 +113,7 @@ impl Rollbacks {
             DoubtNote::Detach { key, id, call } => {
                 effects.passed_doubts.retain(|its, own| its != key || own.execution != call.execution);
                 if let Some(own) = effects.calls.get_mut(key).filter(|own| own.execution == call.execution) {
-                    own.doubt = Some(Doubt::Detached);
+                    (own.doubt, own.offer) = (Some(Doubt::Detached), None);
                     own.execution.push('+');
                 }
                 let mut leftover = Displaced {
@@ -144,16 +147,32 @@ impl Rollbacks {
         )
     }
 
-    /// Keeps the steps in doubt among the calls that a checkpoint deletes. One that can never be compensated is reported at once.
+    /// Keeps the steps in doubt among the calls that a checkpoint deletes. One that can be neither compensated nor continued is reported at once.
     pub(super) fn pass_doubts(&mut self, role: RoleId, passed: Vec<(String, Box<Call>)>) {
         for (key, call) in passed.into_iter().filter(|(_, call)| call.is_unknown() && !call.is_reported) {
+            let is_listed = self.edition_rules(role).lists_passed_doubts;
+            let is_wanted = call.has_compensation() || (is_listed && call.offer.is_some());
+            if is_wanted {
+                self.limit_passed_doubts(role);
+            }
             let kept = &mut self.of(role).passed_doubts;
-            if call.has_compensation() && kept.len() < limits::PASSED_DOUBTS {
+            if is_wanted && kept.len() < limits::PASSED_DOUBTS {
                 kept.insert(key, *call);
-                self.discrepancies += u64::from(self.edition_rules(role).lists_passed_doubts);
+                self.discrepancies += u64::from(is_listed);
             } else {
                 self.list(call.as_uncompensated(role, &key));
             }
+        }
+    }
+
+    /// Frees a place if all are taken. The oldest step without a compensation then only keeps its report.
+    fn limit_passed_doubts(&mut self, role: RoleId) {
+        let kept = &mut self.of(role).passed_doubts;
+        let irreversible = kept.iter().filter(|(_, call)| !call.has_compensation());
+        let oldest = irreversible.min_by_key(|(_, call)| call.position).filter(|_| kept.len() >= limits::PASSED_DOUBTS);
+        if let Some(report) = oldest.map(|(key, call)| call.as_uncompensated(role, key)) {
+            kept.remove(&report.key);
+            self.reports.extend((self.reports.len() < limits::DISPLACED_CALLS).then_some(report));
         }
     }
 

@@ -27,6 +27,10 @@ impl Rollbacks {
     }
 
     pub(super) fn note_receipt(&mut self, role: RoleId, key: &str, is_unreceived: bool) {
+        let untaken = &mut self.of(role).untaken;
+        if !is_unreceived && untaken.get(key).is_some_and(|step| !step.is_decided()) {
+            untaken.remove(key);
+        }
         if let Some(call) = self.of(role).calls.get_mut(key) {
             call.is_unreceived = is_unreceived;
         } else if !is_unreceived {

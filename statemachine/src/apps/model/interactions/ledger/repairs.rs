@@ -43,6 +43,7 @@ impl Effects {
             }
             self.calls.entry(key.clone()).or_insert_with(|| Box::new(call));
         }
+        self.repeat_taken_offers();
         for (key, execution) in &older.callback_executions {
             self.callback_executions.entry(key.clone()).or_insert_with(|| execution.clone());
         }

@@ -15,7 +15,7 @@ use crate::printable::excerpt;
 impl Displaced {
     pub(super) fn keeps_key(&self) -> bool {
         match self.disposition {
-            Some(Disposition::Retried) => self.success().is_none(),
+            Some(Disposition::Retried) => self.success().is_none() && !self.call.has_passed_key_on(),
             Some(Disposition::Supplied) => true,
             Some(Disposition::Listed | Disposition::Undone) | None => false,
         }

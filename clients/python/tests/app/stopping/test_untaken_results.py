@@ -1,0 +1,153 @@
+"""A session does not complete with a booking whose result no code has taken."""
+
+import asyncio
+import contextlib
+import sys
+
+import pytest
+
+import rekindle
+from tools.cluster import until
+
+
+async def refuse(ctx):
+    await ctx.signal("refuse")
+    raise LookupError
+
+
+async def book_quietly(provider, ctx):
+    await provider.book("hotel")
+
+
+async def book_and_wait(provider, ctx):
+    await provider.book("hotel")
+    await ctx.signal("never")
+
+
+async def in_group(*calls):
+    async with asyncio.TaskGroup() as group:
+        for call in calls:
+            group.create_task(call)
+
+
+async def take_later(provider, ctx):
+    hotel = asyncio.ensure_future(provider.book("hotel"))
+    with contextlib.suppress(LookupError):
+        await asyncio.gather(hotel, refuse(ctx))
+    return await hotel
+
+
+async def take_the_finished(provider, ctx):
+    tasks = [asyncio.ensure_future(call) for call in (provider.book("hotel"), provider.do("slow"))]
+    await ctx.signal("refuse")
+    done, pending = await asyncio.wait(tasks, timeout=0)
+    for task in pending:
+        task.cancel()
+    provider.release("slow")
+    return [task.result() for task in done]
+
+
+LOSING = {
+    "gather": lambda provider, ctx: asyncio.gather(provider.book("hotel"), refuse(ctx)),
+    "no value": lambda provider, ctx: asyncio.gather(book_quietly(provider, ctx), refuse(ctx)),
+    "unfinished": lambda provider, ctx: asyncio.gather(book_and_wait(provider, ctx), refuse(ctx)),
+    "group": lambda provider, ctx: in_group(book_quietly(provider, ctx), refuse(ctx)),
+}
+TAKING = {
+    "exceptions": lambda provider, ctx: asyncio.gather(book_quietly(provider, ctx), refuse(ctx), return_exceptions=True),
+    "group": lambda provider, ctx: in_group(book_quietly(provider, ctx), ctx.signal("refuse")),
+    "later": take_later,
+    "wait": take_the_finished,
+}
+
+
+def kinds(blocks):
+    needs_groups = pytest.mark.skipif(sys.version_info < (3, 11), reason="Python 3.10 has no task groups")
+    return [pytest.param(block, id=name, marks=[needs_groups] if name == "group" else []) for name, block in blocks.items()]
+
+
+@contextlib.contextmanager
+def played(provider, block, saves=False, fails=False, **options):
+    """Yields the handle of a session whose block has failed after its booking."""
+
+    @provider.app.workflow(checkpoint_every=1, **options)
+    async def trip(ctx):
+        if not ctx.restored:
+            await provider.book("flight")
+            with contextlib.suppress(Exception):
+                await block(provider, ctx)
+        if saves:
+            await ctx.checkpoint(True)
+            await provider.do("mail")
+        if fails:
+            raise rekindle.TerminalError("no trip")
+        return "done"
+
+    provider.hold("slow")
+    with provider.serve() as client:
+        handle = client.start(trip)
+        until(lambda: sum(step.succeeded for step in handle.status().steps) == 2)
+        handle.send("refuse")
+        yield handle
+
+
+def resumed(provider, handle, **options):
+    assert provider.end(handle) == ("paused", [("book", "unreceived")])
+    handle.resume(**options)
+    until(lambda: handle.status().finished)
+    return provider.end(handle), handle.result()
+
+
+@pytest.mark.parametrize("block", kinds(LOSING))
+def test_it_pauses_and_a_resume_compensates_the_booking(provider, block):
+    with played(provider, block) as handle:
+        assert resumed(provider, handle) == (("completed", []), "done")
+    assert provider.effects == ["flight", "hotel", "undo hotel"]
+
+
+@pytest.mark.parametrize("options", [{"saves": True}, {"saves": True, "deterministic": False}], ids=["checkpoint", "nondeterministic"])
+def test_the_booking_outlasts_a_checkpoint(provider, options):
+    with played(provider, LOSING["gather"], **options) as handle:
+        assert resumed(provider, handle) == (("completed", []), "done")
+    assert provider.effects == ["flight", "hotel", "mail", "undo hotel"]
+
+
+def test_the_command_in_the_pause_keeps_the_booking(provider):
+    with played(provider, LOSING["gather"]) as handle:
+        provider.end(handle)
+        assert f"`rekindle session resume {handle.id} --keep book` keeps it" in handle.status().reason
+        with pytest.raises(rekindle.InvalidRequest, match="`boook` names no step of this pause"):
+            handle.resume(keep=["boook"])
+        assert resumed(provider, handle, keep=["book"]) == (("completed", []), "done")
+    assert provider.effects == ["flight", "hotel"]
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_stop_compensates_the_booking_once(provider, fails):
+    with played(provider, LOSING["gather"], fails=fails) as handle:
+        if not fails:
+            assert provider.end(handle)[0] == "paused"
+            handle.cancel()
+            until(lambda: handle.status().finished)
+        assert provider.end(handle) == ("failed" if fails else "cancelled", [])
+    assert provider.effects == ["flight", "hotel", "undo hotel", "undo flight"]
+
+
+def test_a_cancellation_after_the_resume_does_not_compensate_it_again(provider):
+    provider.hold("undo hotel")
+    with played(provider, LOSING["gather"]) as handle:
+        assert provider.end(handle)[0] == "paused"
+        handle.resume()
+        provider.reach("undo hotel")
+        handle.cancel()
+        provider.release("undo hotel")
+        until(lambda: handle.status().finished)
+        status = handle.status().status
+    assert provider.effects == ["flight", "hotel", "undo hotel", *["undo flight"] * (status == "cancelled")]
+
+
+@pytest.mark.parametrize("block", kinds(TAKING))
+def test_a_workflow_that_takes_the_result_does_not_pause(provider, block):
+    with played(provider, block) as handle:
+        assert provider.end(handle)[0] == "completed"
+    assert "undo hotel" not in provider.effects
