@@ -108,7 +108,7 @@ class Call:
         trouble = self.trouble if world.is_among_first(self.troubles, "trouble", self.id) else None
         is_last = rekindle.step_attempt() > self.retries
         if trouble == "refuse":
-            raise ConnectionError(self.id)
+            raise ConnectionRefusedError(self.id)
         # A provider answers a known key as it did before.
         if trouble == "decline" and receipt not in world.values("effect", self.id):
             raise rekindle.TerminalError("declined")
@@ -120,7 +120,9 @@ class Call:
             case "reset":
                 if is_last:
                     world.note("last error", self.id, receipt)
-                raise ConnectionError(self.id)
+                raise ConnectionRefusedError(self.id)
+            case "lost":
+                raise ConnectionResetError(self.id)
             case "hang":
                 await asyncio.Event().wait()
             case "late":
@@ -139,7 +141,7 @@ class Call:
     async def undo(self, receipt: str) -> None:
         """Compensates an effect."""
         if self.world.is_among_first(self.undo_errors, "undo error", self.id):
-            raise ConnectionError(self.id)
+            raise ConnectionRefusedError(self.id)
         self.world.note("undo", self.id, str(receipt))
         await self._reach("undo")
 

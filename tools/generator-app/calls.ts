@@ -52,6 +52,8 @@ async function perform(call: Call, verb: string): Promise<Done> {
     case "reset":
       if (isLast) note(world, "last error", id, receipt);
       throw new Refused();
+    case "lost":
+      throw Object.assign(new Refused(), { code: "ECONNRESET" });
     case "hang":
       await setTimeout(DELAY_MS);
       throw new Refused();

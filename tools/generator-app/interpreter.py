@@ -32,7 +32,7 @@ app = rekindle.App(_NAME, protocol="program.scr", edition=3, environment=_VARIAB
 _FAILURES: dict[type[Exception], str] = {
     rekindle.StepTimeout: "timeout",
     rekindle.OutcomeUnknown: "unknown",
-    ConnectionError: "error",
+    ConnectionRefusedError: "error",
 }
 
 
@@ -126,7 +126,7 @@ class Scope:
                 compensate=undo if op["compensate"] else None,
                 **(limit if op["limited"] else {}),
             )
-        except (rekindle.StepTimeout, rekindle.OutcomeUnknown, ConnectionError) as error:
+        except (rekindle.StepTimeout, rekindle.OutcomeUnknown, ConnectionRefusedError) as error:
             failure = _FAILURES[type(error)]
             if not op["catch"] and (failure == "timeout" or op["recovery"] == "lookup"):
                 self.world.note("raise", op["id"], failure)

@@ -36,7 +36,7 @@ def _begin(request: str, is_flaky: bool) -> str:
     key = str(rekindle.idempotency_key())
     if is_flaky and key not in _world().values("refusal", 0):
         _world().note("refusal", 0, key)
-        raise ConnectionError
+        raise ConnectionRefusedError
     return request + key
 
 

@@ -20,7 +20,8 @@ _FAILURES: dict[type[Exception], str] = {
     rekindle.StepTimeout: "timeout",
     rekindle.PayloadError: "unstorable",
     rekindle.TerminalError: "error",
-    ConnectionError: "error",
+    ConnectionRefusedError: "error",
+    ConnectionResetError: "error",
 }
 _MODES: dict[str, dict[str, Any]] = {
     "replay": {},
@@ -120,7 +121,7 @@ class Task:
             task.result()
         return min(map(tasks.index, done))
 
-    async def _step(self, action: Op, url: str) -> str:
+    async def _step(self, action: Op, url: str, repeated: int = 0) -> str:
         id, recovery, is_bound = action["id"], action["recovery"], action.get("bound")
         request = f"{id}|{action['argument']}|{self._basis_of(action)}|{url}"
         is_read = action["kind"] == "read"
@@ -148,6 +149,9 @@ class Task:
                 receipt = await self.ctx.step(action["name"], function, *arguments, **options)
         except tuple(_FAILURES) as error:
             failure = _FAILURES[type(error)]
+            if failure in ("error", "timeout") and repeated < action.get("repeats", 0):
+                self.world.note("repeat", id)
+                return await self._step(action, url, repeated + 1)
             self.world.note(failure, id, f"{request}|{action['function']}|")
             if action.get("uncaught"):
                 raise

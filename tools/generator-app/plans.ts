@@ -21,6 +21,7 @@ interface Action {
   trouble?: string;
   troubles?: number;
   retries?: number;
+  repeats?: number;
   backoff_ms?: number;
   undo_errors?: number;
   drawn?: boolean;
@@ -79,7 +80,7 @@ function aspectsOf({ kind, reversible, recovery, retries, backoff_ms, trouble, l
   ];
 }
 
-async function runStep(task: Task, action: Action, url: string): Promise<string> {
+async function runStep(task: Task, action: Action, url: string, repeated = 0): Promise<string> {
   const { id, argument, dependent, crash = null, trouble = null, troubles = 0, retries = 0 } = action;
   const request = [id, argument, dependent ? task.basis : "", url].join("|");
   const declared = steps.get([action.name, action.function, ...aspectsOf(action)].join());
@@ -93,6 +94,10 @@ async function runStep(task: Task, action: Action, url: string): Promise<string>
   } catch (error) {
     const failure = FAILURES.find(([type]) => error instanceof type)?.[1];
     if (failure === undefined) throw error;
+    if ((failure === "error" || failure === "timeout") && repeated < (action.repeats ?? 0)) {
+      note(task.world, "repeat", id);
+      return runStep(task, action, url, repeated + 1);
+    }
     note(task.world, failure, id, `${request}|${action.function}|`);
     return failure;
   }

@@ -44,7 +44,7 @@ def _throttle(stamps: str, waits: list[float]) -> bool:
     _note(stamps, str(time.time()))
     times = [float(line) for line in Path(stamps).read_text().split()]
     if len(times) <= len(waits):
-        raise ConnectionError
+        raise ConnectionRefusedError
     return all(later - earlier > wait - _ROUNDING_SECONDS for earlier, later, wait in zip(times, times[1:], waits))
 
 

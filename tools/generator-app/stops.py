@@ -41,7 +41,7 @@ async def _act(world: World, op: Op) -> None:
     id = op["id"]
     if rekindle.step_attempt() <= op.get("errors", 0):
         world.note("refusal", id)
-        raise ConnectionError(id)
+        raise ConnectionRefusedError(id)
     world.note("call", id)
     try:
         await _pass_gate(world, op.get("gate", []))

@@ -130,7 +130,7 @@ def _begin(world: World, op: Op, receipt: str) -> bool:
     """Begins one call of a step. Returns whether it outlasts its timeout."""
     world.note("call", op["id"], receipt)
     if world.is_among_first(op["errors"], "refusal", op["id"]):
-        raise ConnectionError(op["id"])
+        raise ConnectionRefusedError(op["id"])
     return bool(op["timeout"]) and world.is_among_first(1, op["timeout"], op["id"])
 
 
@@ -175,7 +175,7 @@ async def look_up(world: World, op: Op, token: int) -> str:
     id = op["id"]
     world.note("lookup", id, _receipt(op, token))
     if world.is_among_first(op["lookup_errors"], "lookup error", id):
-        raise ConnectionError(id)
+        raise ConnectionRefusedError(id)
     undone = {receipt for receipt, _ in world.values("undo", id)}
     for receipt in map(str, world.values("effect", id)):
         if receipt.startswith(f"{id}/{token}/") and receipt not in undone:

@@ -91,6 +91,7 @@ impl Call {
                 }
                 return Err("reset".into());
             }
+            "lost" => return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()),
             "hang" => std::future::pending().await,
             "late" => {
                 world.note("arrived", id, ())?;

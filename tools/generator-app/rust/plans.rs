@@ -51,6 +51,7 @@ struct Action {
     limited: bool,
     #[serde(flatten)]
     script: Script,
+    repeats: u32,
     backoff_ms: u64,
     timeout_ms: u64,
     detour: Vec<Action>,
@@ -157,8 +158,29 @@ impl<'a> Task<'a> {
 
     async fn step(&mut self, action: &Action, url: &str) -> Result<String> {
         let request = format!("{}|{}|{}|{url}", action.id, action.argument, self.basis_of(action));
-        let call =
-            Call { request: request.clone(), world: self.world.clone(), id: action.id, script: action.script.clone() };
+        let mut repeated = 0;
+        loop {
+            let failure = match self.call(action, &request).await? {
+                Ok(receipt) => return Ok(receipt),
+                Err(failure) => failure,
+            };
+            if repeated == action.repeats || !matches!(failure, "error" | "timeout") {
+                self.world.note(failure, action.id, format!("{request}|{}|", action.function))?;
+                return Ok(failure.to_owned());
+            }
+            self.world.note("repeat", action.id, ())?;
+            repeated += 1;
+        }
+    }
+
+    /// Returns the receipt, or the kind of failure.
+    async fn call(&mut self, action: &Action, request: &str) -> Result<Result<String, &'static str>> {
+        let call = Call {
+            request: request.to_owned(),
+            world: self.world.clone(),
+            id: action.id,
+            script: action.script.clone(),
+        };
         let step = if action.function == "buy" {
             self.ctx.step_with(&action.name, buy, call)
         } else {
@@ -185,7 +207,7 @@ impl<'a> Task<'a> {
             Ok(Done { receipt, .. }) => {
                 self.world.note("seen", action.id, &receipt)?;
                 receipt.rsplit('|').next().unwrap_or_default().clone_into(&mut self.basis);
-                return Ok(receipt);
+                return Ok(Ok(receipt));
             }
             Err(error) => error,
         };
@@ -196,8 +218,7 @@ impl<'a> Task<'a> {
             ErrorKind::Step | ErrorKind::Terminal => "error",
             _ => return Err(error.into()),
         };
-        self.world.note(failure, action.id, format!("{request}|{}|", action.function))?;
-        Ok(failure.to_owned())
+        Ok(Err(failure))
     }
 }
 

@@ -15,11 +15,13 @@ _TROUBLES = {
     "refuse": "raises",
     "decline": "terminal error",
     "reset": "acts, raises",
+    "lost": "acts, loses reply",
     "hang": "acts, times out",
     "late": "succeeds late",
     "unstorable": "unstorable result",
 }
 _EVENTS = {
+    "repeat": "retry by the role",
     "undo error": "failing compensation",
     "try": "finally",
     "deadline": "wait with deadline",

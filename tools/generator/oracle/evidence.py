@@ -8,6 +8,7 @@
 | `sent`, `arrived` | a late call begins, and has had its effect | |
 | `seen` | a role gets a step's result | the receipt |
 | one of `FAILURES` | a role gets a step's exception | the receipt without a key |
+| `repeat` | a role is about to repeat a step that has failed | |
 | `noise`, `variant` | `main` chooses a variant for the round with this number, and begins it | of `variant`, its index |
 | `raise`, `crash`, `detour` | a role fails as planned | |
 | `wait`, `expiry` | a role is about to ask, or to wait in vain | |

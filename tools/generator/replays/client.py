@@ -12,6 +12,7 @@ from typing import Any
 
 import rekindle
 
+from .. import untaken
 from ..history import Event, Violation, note, read_events
 from . import judge
 from .programs import Writer
@@ -35,7 +36,12 @@ class Replay:
         handle, deadline = await self._client.start(_WORKFLOW, job, id=self._path.stem), time.monotonic() + timeout
         unsent = [op.id for op in self._program.walk() if op.kind in ("signal", "approval")]
         interval = _FIRST_POLL_INTERVAL
-        while not (info := await handle.status()).finished and info.status != "paused" and time.monotonic() < deadline:
+        kept: set[str] = set()
+        while not (info := await handle.status()).finished and time.monotonic() < deadline:
+            if info.status == "paused":
+                if not (names := await untaken.keep(self._client, info)):
+                    break
+                kept |= names
             interval = min(1.3 * interval, _MAX_POLL_INTERVAL)
             if info.status == "waiting" and unsent and self._has_begun(unsent[0]):
                 note(self._path, "sent", id=unsent[0])
@@ -44,7 +50,7 @@ class Replay:
                 interval = _FIRST_POLL_INTERVAL
             await asyncio.sleep(interval)
         self._events = read_events(self._path)
-        return judge.check(self._program, self._events, str(info.status), {step.name for step in info.orphaned_steps})
+        return judge.check(self._program, self._events, str(info.status), kept | {step.name for step in info.orphaned_steps})
 
     def _has_begun(self, id: int) -> bool:
         return any((event.event, event.id) == ("begin", id) for event in read_events(self._path))

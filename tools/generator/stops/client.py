@@ -13,6 +13,7 @@ from typing import Any
 
 import rekindle
 
+from .. import untaken
 from ..history import Violation, note
 from ..kills import Killer
 from ..oracle.evidence import Evidence
@@ -239,7 +240,11 @@ class Comparison:
         self._outcome = outcome = judge.Outcome()
         while pending := [it for it in self._sessions().items() if it[0] not in outcome.statuses]:
             for role, session in pending:
-                self._record(role, await self._session.wait(session))
+                info = await self._session.wait(session)
+                if kept := await untaken.keep(self._client, info):
+                    outcome.listed |= {(role, name): "unreceived" for name in kept}
+                else:
+                    self._record(role, info)
         evidence = self._session.evidence
         while "paused" not in outcome.statuses.values():
             calls, leaves = (Counter(event.process for event in evidence.of(kind)) for kind in ("call", "leave"))

@@ -96,6 +96,22 @@ def test_an_exception_leaves_a_doubt_unless_the_cluster_names_it_as_the_last():
     assert rules(steps, [("effect", A), ("last error", A), ("effect", A)], failed=[(REPORT, 3)]) == ["doubt"]
 
 
+def test_a_role_that_repeats_a_step_after_a_lost_reply_has_one_effect():
+    steps, lost = [call(reversible=True, trouble="lost", troubles=1, repeats=2)], ("effect", A)
+    assert rules(steps, [lost, A, ("seen", A)], [A], "replay") == []
+    assert rules(steps, [lost, A_AGAIN], [A_AGAIN], "replay") == ["doubt", "repeat"]
+    assert rules(steps, [lost, A_AGAIN], [A_AGAIN], "replay", orphans=[REPORT]) == ["needless report", "repeat"]
+    assert rules(steps, [lost, A, ("seen", A)], [A], "replay", orphans=[REPORT]) == ["needless report"]
+    assert rules([call(recovery="lookup", trouble="lost", troubles=1, repeats=2)], [lost, A], [A], "replay") == ["twice"]
+
+
+def test_a_lost_reply_is_no_plain_failure():
+    steps, lost = [call(reversible=True, trouble="lost", troubles=1)], ("effect", A)
+    assert rules(steps, [lost], ["error"], "replay", failed=[(REPORT, 1)]) == ["doubt"]
+    assert rules(steps, [lost], None, "replay", failed=[(REPORT, 1)]) == ["doubt"]
+    assert rules(steps, [lost, A, ("undo", A)], None, "replay") == []
+
+
 @pytest.mark.parametrize("trouble", ["reset", "hang"])
 def test_a_step_that_retries_and_succeeds_is_not_reported(trouble):
     steps, ledger = [call(trouble=trouble, troubles=1, retries=2)], [("effect", A), A, ("seen", A)]

@@ -37,10 +37,12 @@ def _key_rule(action: Action) -> str:
 
 
 def _requested_retries(action: Action) -> int:
-    """A program asks for another call after an exception and, if it has retries but no lookup, after a timeout."""
+    """A program asks for another call after an exception and, if it has retries but no lookup, after a timeout or a lost reply."""
     if action.trouble == "reset":
         return action.troubles
-    return action.retries if action.may_time_out and action.recovery == "none" else 0
+    if action.trouble == "lost" and action.recovery == "none":
+        return action.troubles
+    return action.calls - 1 if action.may_time_out and action.recovery == "none" else 0
 
 
 def check_undos(case: Case) -> None:

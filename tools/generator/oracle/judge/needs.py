@@ -115,4 +115,4 @@ def _is_inherited(case: Case, report: Report) -> bool:
 
 def _may_be_in_doubt(case: Case, report: Report) -> bool:
     unknown = {request.id for request in case.evidence.receipts("unknown")}
-    return any(case.actions[id].may_fail or case.actions[id].retries or id in unknown for id in _candidates(case, report))
+    return any(case.actions[id].may_fail or case.actions[id].calls > 1 or id in unknown for id in _candidates(case, report))

@@ -13,7 +13,7 @@ def _explains(action: Action, failure: str) -> bool:
     if failure == "unknown":
         # A lookup has the step's timeout.
         return action.recovery == "none" or (action.recovery == "lookup" and action.may_time_out)
-    causes = {"error": ("refuse", "decline", "reset"), "timeout": ("hang", "late"), "unstorable": ("unstorable",)}
+    causes = {"error": ("refuse", "decline", "reset", "lost"), "timeout": ("hang", "late"), "unstorable": ("unstorable",)}
     return action.may_fail and action.trouble in causes[failure]
 
 

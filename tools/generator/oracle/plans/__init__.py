@@ -11,13 +11,14 @@ CALLS = ("step", "read", "child", "callback")
 """The kinds of action that leave a receipt in the ledger."""
 
 Moment = Literal["before", "after", "seen", "undo", "done"]
-Trouble = Literal["refuse", "decline", "reset", "hang", "late", "unstorable", "slow"]
+Trouble = Literal["refuse", "decline", "reset", "lost", "hang", "late", "unstorable", "slow"]
 """What a call of a step does instead of returning at once.
 
 | trouble | the call |
 |---|---|
 | `refuse`, `decline` | raises an exception, or a `TerminalError`, without an effect |
-| `reset` | acts, and raises an exception |
+| `reset` | acts, and raises an exception that does not show this |
+| `lost` | acts, and raises the error of a lost connection |
 | `hang` | acts, and times out |
 | `late` | times out, and then acts and returns |
 | `unstorable` | acts, and returns a value that cannot be stored |
@@ -49,6 +50,7 @@ class Action:
         bound: In Python, the request is in the function's receiver instead of its arguments.
         crash: Its process is killed once: before or after the effect, or in the compensation.
         troubles: So many of its first calls have the `trouble`.
+        repeats: After an error or a timeout, its role makes an equal call, so many times at most.
         undo_errors: So many of its first compensations raise an exception instead of acting.
         drawn: Its key comes from its request and `ctx.uuid()`, and not from `idempotency_key()`.
         limited: It needs the only permit of its plan.
@@ -77,6 +79,7 @@ class Action:
     trouble: Trouble | None = None
     troubles: int = 0
     retries: int = 0
+    repeats: int = 0
     backoff_ms: int = 0
     undo_errors: int = 0
     drawn: bool = False
@@ -90,10 +93,15 @@ class Action:
         return self.trouble in ("hang", "late")
 
     @property
+    def calls(self) -> int:
+        """How often its policy and its role try it at most."""
+        return (self.retries + 1) * (self.repeats + 1)
+
+    @property
     def may_fail(self) -> bool:
         """Whether its trouble can outlast its retries."""
-        if self.trouble in ("refuse", "reset"):
-            return self.troubles > self.retries
+        if self.trouble in ("refuse", "reset", "lost"):
+            return self.troubles >= self.calls
         return self.trouble not in (None, "slow")
 
 
