@@ -107,6 +107,7 @@ app.map(
     load: () => 12,
     batch: 2,
     workers: 2,
+    maxDeadLetters: 2,
   },
 );
 

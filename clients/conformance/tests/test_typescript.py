@@ -298,6 +298,22 @@ def test_a_map_escapes_formulas_and_keeps_its_output_if_every_item_fails(cluster
     assert list(tmp_path.iterdir()) == [path]
 
 
+@pytest.mark.parametrize("accepts", [True, False])
+def test_dead_letters_wait_for_an_operator_before_they_replace_the_output(cluster, tmp_path, accepts):
+    app, path = cluster.deploy(str(APPS / "workflows.ts")), tmp_path / "out.csv"
+    path.write_text("previous\n")
+    handle = cluster.admin.start(f"{app}.trim", {"texts": [" a ", 1], "path": str(path)})
+    with pytest.raises(rekindle.SessionPaused, match="1 of 2 items are dead letters; item 1 failed with TypeError"):
+        result(handle)
+    assert path.read_text() == "previous\n"
+    if accepts:
+        handle.resume(accept_changes=True)
+    else:
+        handle.cancel()
+    until(lambda: handle.status().finished)
+    assert (handle.status().status, path.read_text()) == (("completed", "a\n") if accepts else ("cancelled", "previous\n"))
+
+
 def test_a_web_callback_outlasts_requests_that_it_refuses(cluster):
     handle = cluster.admin.start(cluster.deploy(str(APPS / "workflows.ts")) + ".webhook")
     url = until(handle.query)

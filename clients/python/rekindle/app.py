@@ -206,7 +206,7 @@ class App:
         retry: Retry | int | None = None,
         timeout: Duration | None = None,
         limit: str | None = None,
-        max_dead_letters: int = 1000,
+        max_dead_letters: int | None = None,
         escape_formulas: bool = True,
         **options: Unpack[PoolOptions],
     ) -> Callable[[Callable[P, Result]], MapFunction[P, Result]]:
@@ -226,7 +226,8 @@ class App:
             retry: As for a step. An item that still fails becomes a `DeadLetter`.
             timeout: Of one call.
             limit: Each call waits for this `limit`.
-            max_dead_letters: With more, or if every item is one, the session fails and leaves `output` as it was.
+            max_dead_letters: The session may complete with so many. With more, or if every item is one, it fails and leaves
+                `output` as it was. Default: with any, it pauses at its end, before it replaces `output`; above 1,000 it fails.
             escape_formulas: In a CSV output, text that a spreadsheet would evaluate gets a leading apostrophe.
             options: Those of `role` for the workers, such as `resources`.
         """

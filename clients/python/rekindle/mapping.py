@@ -32,6 +32,8 @@ Path = str | os.PathLike[str]
 
 # Crashes that a single item survives, because a worker also dies for reasons other than its item.
 _CRASHES_PER_ITEM = 2
+# Without `max_dead_letters`, so many may wait for an operator's decision. They are part of each checkpoint.
+_MAX_UNDECIDED = 1000
 _WRITE_BYTES = 256 << 10
 # Progress is published whenever it has grown by this fraction of the total or, without one, of itself.
 _PROGRESS_STEP = 0.01
@@ -109,7 +111,7 @@ class Map:
     retry: Retry | int | None
     timeout: Duration | None
     limit: str | None
-    max_dead_letters: int
+    max_dead_letters: int | None
     escape_formulas: bool = True
 
     def __post_init__(self) -> None:
@@ -250,11 +252,31 @@ class Map:
         if state.done and not state.result.succeeded:
             error = state.result.dead_letters[0].error
             raise TerminalError(f"map `{self.name}`: all {state.done} items failed; item 0 failed with {error}")
+        if state.result.dead_letters and self.max_dead_letters is None:
+            self._require_consent(state)
         if path is not None:
             await _flush(ctx, state, path)
         if path is not None and state.draft:
             draft = state.draft, state.written_bytes, state.checksum
             await ctx.step("replace", output.replace, os.fspath(path), *draft, idempotent=True)
+
+    def _require_consent(self, state: _Writer) -> None:
+        """Pauses rather than fails, so that the work on the other items is kept."""
+        run, dead_letters = current_run.get(), state.result.dead_letters
+        assert run is not None
+        if run.memos.get(consent := f"dead-letters/{len(dead_letters)}") is not None:
+            return
+        problem = (
+            f"map `{self.name}`: {len(dead_letters)} of {state.done} items are dead letters; "
+            f"item {dead_letters[0].index} failed with {dead_letters[0].error}"
+        )
+        if run.start.get("stopping"):
+            raise TerminalError(problem)
+        run.memos.dispute(consent)
+        run.link.stop_replay(
+            f"{problem}; cancel the session to discard its results, allow dead letters with `max_dead_letters=`, "
+            "or complete without those items with `rekindle session resume --accept-changes`"
+        )
 
     def _take(self, state: _Writer, outcomes: list[list[Any]], path: Path | None) -> None:
         results, dead_letters = [], state.result.dead_letters
@@ -266,9 +288,10 @@ class Map:
         state.result.succeeded += len(results)
         if len(results) < len(outcomes) and (run := current_run.get()) is not None:
             run.link.write(json.dumps({"type": "dead_letters", "total": len(dead_letters)}))
-        if len(dead_letters) > self.max_dead_letters:
+        most = _MAX_UNDECIDED if self.max_dead_letters is None else self.max_dead_letters
+        if len(dead_letters) > most:
             raise TerminalError(
-                f"map `{self.name}` has more than {self.max_dead_letters} dead letters (`max_dead_letters`); "
+                f"map `{self.name}` has more than {most} dead letters (`max_dead_letters`); "
                 f"item {dead_letters[-1].index} failed with {dead_letters[-1].error}"
             )
         if path is None:

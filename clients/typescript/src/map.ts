@@ -12,6 +12,8 @@ import { scope } from "./worker/steps/scope.js";
 
 /** Crashes that a single item survives, because a worker also dies for reasons other than its item. */
 const CRASHES_PER_ITEM = 2;
+/** Without `maxDeadLetters`, so many may wait for an operator's decision. They are part of each checkpoint. */
+const MAX_UNDECIDED = 1000;
 const WRITE_CHARACTERS = 256 << 10;
 /** Progress is published whenever it has grown by this fraction of the total or, without one, of itself. */
 const PROGRESS_STEP = 0.01;
@@ -36,7 +38,10 @@ export interface MapOptions<Input = unknown, Item = unknown, Model = unknown>
   workers?: number;
   /** The results are written to this file in order, as CSV if it ends in `.csv` and otherwise as JSON lines. */
   output?: string | ((input: Input) => string);
-  /** With more, the session fails. Default: 1,000. */
+  /**
+   * The session may complete with so many. With more, it fails and leaves `output` as it was. Default: with any, it pauses at
+   * its end, before it replaces `output`; above 1,000 it fails.
+   */
   maxDeadLetters?: number;
   /** `false` omits the `'` before CSV text that a spreadsheet would run as a formula. */
   escapeFormulas?: boolean;
@@ -76,7 +81,7 @@ interface Writing {
 interface Destination {
   name: string;
   path: string | undefined;
-  maxDeadLetters: number;
+  maxDeadLetters: number | undefined;
   escapeFormulas: boolean;
 }
 
@@ -107,7 +112,7 @@ class MapProtocol extends Protocol {
 
 /** @internal */
 export function declareMap(app: App, name: string, run: MapFunction<unknown, unknown, unknown>, options: MapOptions): App {
-  const { items, total, load, batch, workers = 4, output, maxDeadLetters = 1000, escapeFormulas = true, ...others } = options;
+  const { items, total, load, batch, workers = 4, output, maxDeadLetters, escapeFormulas = true, ...others } = options;
   const { retry, timeout, limit, ...role } = others;
   if (typeof name !== "string" || !/^[A-Za-z_]\w*$/.test(name) || name === "reader" || name === "writer") {
     throw new AppError(`${JSON.stringify(name)} cannot name a map: use letters, digits and \`_\`, but not "reader" or "writer"`);
@@ -115,7 +120,7 @@ export function declareMap(app: App, name: string, run: MapFunction<unknown, unk
   if (typeof run !== "function" || [items, total, load].some((it) => it !== undefined && typeof it !== "function")) {
     throw new AppError(`map \`${name}\`: its second argument, \`items\`, \`total\` and \`load\` must be functions`);
   }
-  for (const [option, value, least] of [["batch", batch ?? 1, 1], ["maxDeadLetters", maxDeadLetters, 0]] as const) {
+  for (const [option, value, least] of [["batch", batch ?? 1, 1], ["maxDeadLetters", maxDeadLetters ?? 0, 0]] as const) {
     if (Number.isSafeInteger(value) && value >= least) continue;
     throw new AppError(`map \`${name}\`: \`${option}\` must be an integer of at least ${least}, but is ${String(value)}`);
   }
@@ -256,7 +261,7 @@ async function write(ctx: Context, destination: Destination): Promise<MapResult>
 }
 
 async function collect(ctx: Context, state: Writing, destination: Destination): Promise<void> {
-  const { name, path, maxDeadLetters } = destination;
+  const { name, path, maxDeadLetters = MAX_UNDECIDED } = destination;
   for await (const { label, payload } of ctx.collect<[number, Outcome[]]>(name)) {
     if (label === "outcomes") state.early.set(...payload);
     for (let next; (next = state.early.get(done(state))); ) {
@@ -279,10 +284,21 @@ async function collect(ctx: Context, state: Writing, destination: Destination): 
   if (first !== undefined && state.result.succeeded === 0) {
     throw new TerminalError(`map \`${name}\`: all ${done(state)} items failed; item 0 failed with ${first.error}`);
   }
+  if (first !== undefined && destination.maxDeadLetters === undefined) requireConsent(name, state, first);
   if (path === undefined) return;
   await flush(ctx, state, path);
   const { draft, writtenBytes } = state;
   if (draft) await ctx.step("replace", () => replace(path, draft, writtenBytes), { idempotent: true });
+}
+
+/** Pauses rather than fails, so that the work on the other items is kept. */
+function requireConsent(name: string, state: Writing, first: DeadLetter): void {
+  const instance = scope.getStore()?.instance;
+  const count = state.result.deadLetters.length;
+  const problem = `map \`${name}\`: ${count} of ${done(state)} items are dead letters; item ${first.index} failed with ${first.error}`;
+  if (instance === undefined || instance.start.stopping) throw new TerminalError(problem);
+  const choices = "cancel the session to discard its results, allow dead letters with `maxDeadLetters`";
+  instance.memos.dispute(`dead-letters/${count}`, `${problem}; ${choices}`);
 }
 
 function done({ result }: Writing): number {

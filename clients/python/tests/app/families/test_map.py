@@ -7,7 +7,7 @@ import pytest
 
 import rekindle
 from rekindle import DeadLetter, MapResult, testing
-from tools.cluster import cli
+from tools.cluster import TIMEOUT, cli, until
 
 KILLER = """
 import os
@@ -16,7 +16,7 @@ import rekindle
 
 app = rekindle.App("killer", max_restarts=1)
 
-@app.map(items=range, batch=3, workers=2, load=os.getpid)
+@app.map(items=range, batch=3, workers=2, load=os.getpid, max_dead_letters=1)
 def double(numbers, pid):
     assert pid == os.getpid()
     if 3 in numbers:
@@ -34,7 +34,7 @@ class Row:
 def test_a_bad_item_becomes_a_dead_letter_and_the_rest_of_its_batch_is_kept():
     app, loads = rekindle.App("maps"), []
 
-    @app.map(items=lambda count: iter(range(count)), load=lambda: loads.append(1) or 60, batch=4, workers=2)
+    @app.map(items=lambda count: iter(range(count)), load=lambda: loads.append(1) or 60, batch=4, workers=2, max_dead_letters=1)
     def divide(numbers, dividend):
         return [dividend // (number - 5) for number in numbers]
 
@@ -62,7 +62,7 @@ def test_each_row_is_written_once_and_in_order_wherever_a_role_crashes(tmp_path)
 def test_single_items_are_retried_and_written_as_json_lines(tmp_path):
     app, path = rekindle.App("maps"), tmp_path / "out.jsonl"
 
-    @app.map(retry=2, output=path, workers=1)
+    @app.map(retry=2, output=path, workers=1, max_dead_letters=1)
     def flaky(word):
         if rekindle.step_attempt() == 1 or word == "bad":
             raise ConnectionError("down")
@@ -126,6 +126,36 @@ def test_a_map_that_fails_keeps_the_previous_output(tmp_path, items, reason):
     assert (path.read_text(), list(tmp_path.iterdir())) == ("previous", [path])
 
 
+@pytest.mark.parametrize("accepts", [True, False])
+def test_dead_letters_wait_for_an_operator_before_they_replace_the_output(cluster, tmp_path, accepts):
+    app, calls = rekindle.App(f"outage-{accepts}"), tmp_path / "calls"
+    (path := tmp_path / "out.jsonl").write_text("previous")
+
+    @app.map(output=path, workers=1)
+    def long_line(divisor):
+        with calls.open("a") as file:
+            file.write(str(divisor))
+        return "x" * (300_000 // divisor)
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(long_line, [1, 0, 0])
+        for decide in (handle.resume, lambda: handle.resume(accept_changes=True) if accepts else handle.cancel()):
+            with pytest.raises(rekindle.SessionPaused, match="2 of 3 items are dead letters; item 1 failed with ZeroDivisionError"):
+                handle.result(TIMEOUT, or_paused=True)
+            assert path.read_text() == "previous"
+            decide()
+        until(lambda: handle.status().finished)
+        assert handle.status().status == ("completed" if accepts else "cancelled")
+    assert path.read_text() == (f'"{"x" * 300_000}"\n' if accepts else "previous")
+    assert (calls.read_text(), sorted(tmp_path.iterdir())) == ("100", [calls, path])
+
+
+def test_dead_letters_need_consent_without_an_output_too():
+    invert = rekindle.App("maps").map(name="invert", workers=1)(lambda number: 1 / number)
+    with pytest.raises(testing.Nondeterminism, match="1 of 2 items are dead letters.*`max_dead_letters=`"):
+        testing.run(invert, [1, 0])
+
+
 def test_the_output_keeps_its_link_and_permissions(tmp_path):
     (target := tmp_path / "target").touch(0o600)
     (link := tmp_path / "out.csv").symlink_to(target)
@@ -144,7 +174,7 @@ def test_text_stays_text_in_a_spreadsheet(tmp_path):
 def test_a_row_that_does_not_convert_is_a_dead_letter_with_its_line(tmp_path):
     (path := tmp_path / "in.csv").write_text("Name;Amount\na;1.5\nb;2\nc\nd;4\ne;x", encoding="utf-8-sig")
 
-    @rekindle.App("maps").map(items=rekindle.read_csv, batch=4, workers=1)
+    @rekindle.App("maps").map(items=rekindle.read_csv, batch=4, workers=1, max_dead_letters=3)
     def double(rows: list[Row]):
         return [2 * row.amount for row in rows]
 
@@ -157,7 +187,7 @@ def test_a_row_that_does_not_convert_is_a_dead_letter_with_its_line(tmp_path):
         testing.run(double, path)
 
 
-def test_a_file_without_rows_does_not_empty_the_output_silently(tmp_path, caplog):
+def test_a_file_without_rows_does_not_empty_the_output_silently(tmp_path):
     (source := tmp_path / "in.csv").write_text("name,amount\n")
     (output := tmp_path / "out.csv").write_text("earlier")
 
@@ -166,12 +196,10 @@ def test_a_file_without_rows_does_not_empty_the_output_silently(tmp_path, caplog
         return row
 
     with pytest.raises(rekindle.SessionFailed, match="a header but no rows"):
-        testing.run(copy, {"allow_empty": False})
+        testing.run(copy, {})
     assert output.read_text() == "earlier"
-    for options, warns in (({"allow_empty": True}, False), ({}, True)):
-        caplog.clear()
-        testing.run(copy, options)
-        assert (output.read_text(), "`allow_empty=False`" in caplog.text) == ("", warns)
+    testing.run(copy, {"allow_empty": True})
+    assert output.read_text() == ""
 
 
 def test_an_item_that_kills_its_process_becomes_a_dead_letter(tmp_path):

@@ -2,8 +2,10 @@ import { AsyncLocalStorage } from "node:async_hooks";
 
 import type { Context } from "../../context.js";
 import type { Current } from "../../hooks.js";
+import type { Memos } from "../matching/memos.js";
 import type { Chance } from "../replay/chance.js";
 import type { Clock } from "../replay/clock.js";
+import type { Start } from "../transport/frames.js";
 import type { Link } from "../transport/link.js";
 import type { Running } from "./activity.js";
 import type { Environment } from "./environment.js";
@@ -20,6 +22,8 @@ export interface Sources {
 /** What the code of a role or a step can reach without a `ctx`. */
 export interface Ambient {
   readonly link: Link;
+  readonly start: Start;
+  readonly memos: Memos;
   readonly context: Context | undefined;
   readonly environment: Environment;
   /** Set while the function of a role runs that has to get the same values in each replay. */

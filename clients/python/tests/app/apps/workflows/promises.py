@@ -53,6 +53,6 @@ async def two_steps(ctx):
     return names
 
 
-@app.map(batch=2, workers=1)
+@app.map(batch=2, workers=1, max_dead_letters=3)
 def invert(numbers):
     return [1 / number for number in numbers]
