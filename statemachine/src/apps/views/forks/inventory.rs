@@ -110,9 +110,11 @@ impl Child<'_> {
         };
         let has_given_up = parent.has_stopped || matches!(parent.summary.status, Status::Paused | Status::Terminated);
         let has_undone = !has_residue || session.is_some_and(|it| it.has_compensations);
+        // A parent that fails waits for the children that it cancels, so their ends precede its stop.
+        let is_given_up = has_undone || undone == Footprint::Abandoned;
         match (self.end, session) {
             _ if self.has_completed() => Footprint::Lasting,
-            (Some((position, _)), _) if has_given_up && last_action <= position && has_undone => undone,
+            (Some((position, _)), _) if has_given_up && last_action <= position && is_given_up => undone,
             // The role has handled the failure, and relies on nothing that the child has undone.
             (Some(_), _) if has_residue => Footprint::Lasting,
             (Some(_), _) => Footprint::Nothing,
