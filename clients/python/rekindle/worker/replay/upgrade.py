@@ -40,7 +40,6 @@ def adopt_current(run: RoleRun) -> None:
 
 def _may_change(run: RoleRun) -> bool:
     if not run.link.has_stops:
-        run.link.warn_once("the role follows the rules of an earlier release until all nodes and agents are upgraded")
         return False
     # A stop treats the role's children by the rules that the cluster has stored.
     is_quiet = not run.timers or all(timer.done() for timer in run.timers.values())
