@@ -93,7 +93,7 @@ def outcome(roll_out: Any) -> Outcome:
     """Returns the result after an edit, and the steps that are listed as changed."""
 
     def outcome(source: str, *arguments: Any) -> tuple[Any, list[str]]:
-        handle, _ = roll_out(HEAD + source, *arguments)
+        handle, _ = roll_out(HEAD + source.replace("@app.workflow", '@app.workflow(on_change="report")'), *arguments)
         return handle.result(TIMEOUT, or_paused=True), [step.name for step in handle.status().orphaned_steps]
 
     return outcome

@@ -40,7 +40,7 @@ async def pay(ctx):
     # locks
     bill.cents = price = 0
 
-@app.workflow(checkpoint_every=1, compensate_with="recorded")
+@app.workflow(checkpoint_every=1, on_change="report", compensate_with="recorded")
 async def job(ctx):
     if ctx.restored is None:
         await pay(ctx)

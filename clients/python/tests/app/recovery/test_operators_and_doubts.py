@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from helpers.journals import write_edition
 
 import rekindle
 from tools.cluster import TIMEOUT, until
@@ -84,7 +85,8 @@ def test_a_pause_says_if_a_resume_does_not_repeat_the_failed_step(cluster):
     assert "followed the error of step `parse`: `unlock`" in pause_of(cluster, failure_before_cleanup)
 
 
-def test_a_cancellation_names_the_step_at_which_it_is_raised(cluster):
+def test_an_earlier_journal_names_the_step_at_which_a_cancellation_is_raised(cluster, monkeypatch):
+    write_edition(monkeypatch, 1)
     app = rekindle.App("cancelled-cleanup")
 
     def pay():

@@ -126,7 +126,9 @@ def test_concurrent_calls_keep_their_records_and_a_new_one_gets_its_own_key(shop
 
     shop.start(lambda ctx: pay(ctx, ["ann", "bob"]))
     with shop.release(lambda ctx: pay(ctx, ["cy", "bob", "ann"])):
-        assert shop.finish() == ["cy", "bob", "ann"]
+        with pytest.raises(rekindle.SessionPaused, match="does not return to question `end`"):
+            shop.finish()
+        assert shop.accept() == ["cy", "bob", "ann"]
     assert (sorted(shop.charges()), shop.listed()) == (["ann", "bob", "cy"], [])
 
 
@@ -137,7 +139,7 @@ def test_a_loop_takes_a_patch_in_its_next_round_and_keeps_it(shop, checkpoints):
             if checkpoints:
                 await ctx.checkpoint(month)
             await shop.charge(month)
-            if has_patch and await ctx.patched("mail"):
+            if has_patch and await ctx.patched("mail", each=True):
                 await shop.charge(f"mail {month}")
             await ctx.signal("due")
 

@@ -131,7 +131,7 @@ async def visa(ctx, place: str):
     return await ctx.signal("confirm")
 
 
-@app.workflow
+@app.workflow(on_orphan="report")
 async def journey(ctx, place: str):
     child = await ctx.start(visa, place)
     await ctx.signal("depart")
@@ -139,7 +139,7 @@ async def journey(ctx, place: str):
     return await child.result()
 
 
-@app.workflow(on_orphan="pause")
+@app.workflow
 async def careful_journey(ctx, place: str):
     await ctx.start(visa, place)
     await ctx.signal("depart")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import rekindle
 
-app = rekindle.App("noisy", evict_after=0)
+app = rekindle.App("noisy", evict_after=0, on_orphan="report")
 
 
 def note(directory, line):

@@ -24,7 +24,7 @@ def connect(directory: str) -> None:
         raise ConnectionError("refused")
 
 
-@app.workflow(deterministic=False)
+@app.workflow(deterministic=False, on_orphan="report")
 async def reword(ctx: rekindle.Context, directory: str) -> str:
     is_draft = is_first(directory, "drafted")
     await ctx.step("mail", mail, "<b>draft" if is_draft else "final", idempotent=True)

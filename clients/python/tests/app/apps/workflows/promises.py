@@ -39,7 +39,7 @@ async def lottery(ctx, directory: str):
             raise ConnectionError("after the reply, and before the checkpoint")
 
 
-@app.workflow(deterministic=False)
+@app.workflow(deterministic=False, on_orphan="report")
 async def collect(ctx, directory: str):
     ticks = [await ctx.signal("tick")]
     await ctx.step("work", work, directory, ctx.incarnation, idempotent=True)
