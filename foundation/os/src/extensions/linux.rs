@@ -2,7 +2,7 @@
 
 #![allow(clippy::missing_errors_doc, reason = "the errors are those of the system calls")]
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
