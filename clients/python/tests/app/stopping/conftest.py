@@ -26,7 +26,7 @@ class Provider:
             provider.effects.append(what)
             return what
 
-        PROVIDERS[self.app.name] = act
+        self.act = PROVIDERS[self.app.name] = act
 
         @self.app.workflow
         async def ping(ctx):

@@ -9,18 +9,35 @@ import pytest
 import rekindle
 from tools.cluster import until
 
+PROVIDERS = []
+
+
+@pytest.fixture(autouse=True)
+def current_provider(provider):
+    PROVIDERS[:] = [provider]
+
+
+async def cancel(what):
+    await PROVIDERS[0].act(f"undo {what}")
+
+
+# An instance without the role finds a compensation by its module, and several are called `conftest`.
+@rekindle.step(idempotent=True, compensate=cancel)
+async def book(what):
+    return await PROVIDERS[0].act(what)
+
 
 async def refuse(ctx):
     await ctx.signal("refuse")
     raise LookupError
 
 
-async def book_quietly(provider, ctx):
-    await provider.book("hotel")
+async def book_quietly():
+    await book("hotel")
 
 
-async def book_and_wait(provider, ctx):
-    await provider.book("hotel")
+async def book_and_wait(ctx):
+    await book("hotel")
     await ctx.signal("never")
 
 
@@ -31,14 +48,14 @@ async def in_group(*calls):
 
 
 async def take_later(provider, ctx):
-    hotel = asyncio.ensure_future(provider.book("hotel"))
+    hotel = asyncio.ensure_future(book("hotel"))
     with contextlib.suppress(LookupError):
         await asyncio.gather(hotel, refuse(ctx))
     return await hotel
 
 
 async def take_the_finished(provider, ctx):
-    tasks = [asyncio.ensure_future(call) for call in (provider.book("hotel"), provider.do("slow"))]
+    tasks = [asyncio.ensure_future(call) for call in (book("hotel"), provider.do("slow"))]
     await ctx.signal("refuse")
     done, pending = await asyncio.wait(tasks, timeout=0)
     for task in pending:
@@ -48,14 +65,14 @@ async def take_the_finished(provider, ctx):
 
 
 LOSING = {
-    "gather": lambda provider, ctx: asyncio.gather(provider.book("hotel"), refuse(ctx)),
-    "no value": lambda provider, ctx: asyncio.gather(book_quietly(provider, ctx), refuse(ctx)),
-    "unfinished": lambda provider, ctx: asyncio.gather(book_and_wait(provider, ctx), refuse(ctx)),
-    "group": lambda provider, ctx: in_group(book_quietly(provider, ctx), refuse(ctx)),
+    "gather": lambda provider, ctx: asyncio.gather(book("hotel"), refuse(ctx)),
+    "no value": lambda provider, ctx: asyncio.gather(book_quietly(), refuse(ctx)),
+    "unfinished": lambda provider, ctx: asyncio.gather(book_and_wait(ctx), refuse(ctx)),
+    "group": lambda provider, ctx: in_group(book_quietly(), refuse(ctx)),
 }
 TAKING = {
-    "exceptions": lambda provider, ctx: asyncio.gather(book_quietly(provider, ctx), refuse(ctx), return_exceptions=True),
-    "group": lambda provider, ctx: in_group(book_quietly(provider, ctx), ctx.signal("refuse")),
+    "exceptions": lambda provider, ctx: asyncio.gather(book_quietly(), refuse(ctx), return_exceptions=True),
+    "group": lambda provider, ctx: in_group(book_quietly(), ctx.signal("refuse")),
     "later": take_later,
     "wait": take_the_finished,
 }
@@ -73,7 +90,7 @@ def played(provider, block, saves=False, fails=False, **options):
     @provider.app.workflow(checkpoint_every=1, **options)
     async def trip(ctx):
         if not ctx.restored:
-            await provider.book("flight")
+            await book("flight")
             with contextlib.suppress(Exception):
                 await block(provider, ctx)
         if saves:
