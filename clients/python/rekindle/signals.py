@@ -333,7 +333,8 @@ class Signals:
         """
         run = self._enter_signals("publish")
         encoded = _encode(value, "the published value")
-        await run.credit.emit('"type":"publish"' + plain.digest_field(encoded), encoded, run.tasks.is_concurrent)
+        fields = '"type":"publish","resumed":true' if run.progress.has_resumed() else '"type":"publish"'
+        await run.credit.emit(fields + plain.digest_field(encoded), encoded, run.tasks.is_concurrent)
 
     def label(self, key: str, value: object) -> Awaitable[None]:
         """Sets a label by which `client.list` and `session list` find the session. Awaiting the call is optional."""

@@ -310,10 +310,11 @@ fn accept_request(
             input
         }
         FromWorker::Listen { content_type, .. } => payload(content_type.clone()),
-        FromWorker::Publish { content_type, digest } => {
+        FromWorker::Publish { content_type, digest, resumed } => {
+            let has_resumed = *resumed;
             let value = Value { payload: payload(content_type.clone()), digest: *digest };
             signals::accept(instance, env, header, value.payload.clone())?;
-            Comparison { track, instance, env, reporter, calls }.publish(value);
+            Comparison { track, instance, env, reporter, calls }.publish(value, has_resumed);
             return Ok(());
         }
         FromWorker::Reply { signal, error, mistyped, content_type, digest } => {

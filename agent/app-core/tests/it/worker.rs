@@ -140,7 +140,7 @@ impl Instance {
                     self.emit(FromWorker::Output { content_type: None, digest: None }, self.state.amount);
                     if let Some(offer) = outside.offer {
                         self.offer = Some((self.state.round, offer));
-                        self.emit(FromWorker::Publish { content_type: None, digest: None }, offer);
+                        self.emit(FromWorker::Publish { content_type: None, digest: None, resumed: false }, offer);
                     }
                     self.send("manager", "ask");
                     self.receive(Request::Approval);

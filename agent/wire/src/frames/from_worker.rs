@@ -220,6 +220,9 @@ pub enum FromWorker {
     },
     Publish {
         content_type: Option<String>,
+        /// The role is restored, and has passed its checkpoint or made a call since.
+        #[serde(default, skip_serializing_if = "is_default")]
+        resumed: bool,
         /// As in `Send`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         digest: Option<u64>,

@@ -139,8 +139,8 @@ impl Context {
     pub async fn publish<T: Encode + ?Sized>(&self, value: &T) -> Result<(), Error> {
         let payload = small(value, "the published value")?;
         self.instance.admit("publish", None).await?;
-        drop(self.enter_signals("publish")?);
-        self.emit(ToAgent::Publish, payload).await
+        let is_catching_up = self.enter_signals("publish")?.requests.progress.is_catching_up();
+        self.emit(ToAgent::Publish { resumed: self.restored.is_some() && !is_catching_up }, payload).await
     }
 
     /// Sets a label by which [`Client::list`](crate::Client::list) finds the session.

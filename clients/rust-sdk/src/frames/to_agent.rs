@@ -143,7 +143,11 @@ pub(crate) enum ToAgent {
         key: String,
         value: String,
     },
-    Publish,
+    Publish {
+        /// The role is restored, and has passed its checkpoint or made a call since.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        resumed: bool,
+    },
     Output,
     Stream {
         step: Option<u64>,

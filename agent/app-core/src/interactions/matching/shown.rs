@@ -110,12 +110,14 @@ impl Comparison<'_> {
 
     /// Notes a published value, whose action is the last in the queue. A replay keeps that back, so that a value which stops the replay
     /// does not replace the one that clients have seen.
-    pub(crate) fn publish(&mut self, value: Value) {
+    pub(crate) fn publish(&mut self, value: Value, has_resumed: bool) {
         if !self.applies() {
             return;
         }
         let Instance { shown, actions, .. } = &mut *self.instance;
-        shown.published = Some(Box::new(value));
+        // What a restored role publishes on its way to its loop is no part of the run that it continues.
+        let is_prologue = shown.is_restored && !has_resumed && self.track.progress.position == shown.start;
+        shown.published = (!is_prologue).then(|| Box::new(value));
         let is_replay = shown.replay_end.is_some_and(|end| self.track.progress.position <= end);
         shown.withheld = None;
         if is_replay && let Some(Action::Note(note)) = actions.pop_back() {
@@ -186,7 +188,7 @@ impl Comparison<'_> {
 
     fn compare(&mut self, id: &str, value: &Value, verb: &str) -> Result<(), Violation> {
         let (position, start) = (self.position(), self.instance.shown.start);
-        // What a restored role publishes on its way to its loop is no part of the run that it continues.
+        // A restored role may reach its first calls by another way, so its values there do not bind a replay from an earlier point.
         let is_resuming = self.instance.shown.is_restored && position == start && id.starts_with(PUBLISHED);
         match self.load(id) {
             Some(record) if record.position < start || (is_resuming && !record.is_binding) => Ok(()),

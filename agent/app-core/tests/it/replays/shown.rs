@@ -107,7 +107,13 @@ fn a_restored_role_repeats_only_what_it_has_published_after_its_checkpoint() {
         session.send_with(json!({"type": "checkpoint", "content_type": JSON}), "{}");
         session.show("v1", "publish", if is_after_checkpoint { &["2"] } else { &[] });
         assert_eq!(session.replay(|it| it.show("v1", "publish", &[])), None);
-        assert_eq!(session.replay(|it| it.show("v1", "publish", &["0"])).is_some(), pauses);
+        assert_eq!(session.replay(|it| it.show("v1", "publish", &["0"])), None, "it is on its way to its loop");
+        let resume = |it: &mut Session| {
+            it.send(&[("b", json!({"type": "memo", "key": "code", "value": "v1"}))]);
+            it.send_with(json!({"type": "publish", "content_type": JSON, "resumed": true}), "0");
+            it.show("v1", "publish", &[]);
+        };
+        assert_eq!(session.replay(resume).is_some(), pauses);
     }
 }
 

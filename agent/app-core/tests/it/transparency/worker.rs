@@ -455,7 +455,10 @@ impl Instance {
             match action.kind {
                 Kind::Publish => {
                     self.life.published = Some(action.argument());
-                    self.emit(FromWorker::Publish { content_type: None, digest: None }, &action.argument());
+                    self.emit(
+                        FromWorker::Publish { content_type: None, digest: None, resumed: false },
+                        &action.argument(),
+                    );
                 }
                 Kind::Callback => {
                     let key = format!(

@@ -3,6 +3,7 @@
 import dataclasses
 import decimal
 import enum
+import itertools
 import json
 import typing
 
@@ -10,7 +11,7 @@ import pydantic
 import pytest
 
 import rekindle
-from rekindle import callbacks
+from rekindle import callbacks, testing
 from tools.cluster import TIMEOUT, until
 
 SOURCE = """
@@ -62,6 +63,30 @@ rekindle.register_codec(Box, lambda box: os.urandom(8).hex() + box.text, lambda 
 """
     show = "; ".join(SHOWS.values()).replace("price}", "Box('same')}")
     assert reprice(show, {}, sealed + SOURCE).result(TIMEOUT, or_paused=True) == "1500"
+
+
+def test_a_restored_role_is_compared_from_its_checkpoint_on():
+    app, reads = rekindle.App("progress"), itertools.count()
+
+    @app.workflow(checkpoint_every=1)
+    async def steady(ctx):
+        await ctx.publish("starting")
+        for done in range(ctx.restored or 0, 2):
+            await ctx.step("work", abs, done, idempotent=True)
+            await ctx.checkpoint(done + 1)
+            await ctx.publish(done + 1)
+
+    @app.workflow(checkpoint_every=1)
+    async def drifting(ctx):
+        if ctx.restored is None:
+            await ctx.step("work", abs, 0, idempotent=True)
+        await ctx.checkpoint(1)
+        await ctx.publish(next(reads))
+        await ctx.step("work", abs, 1, idempotent=True)
+
+    testing.run(steady, crash="everywhere")
+    with pytest.raises(testing.Nondeterminism, match="where clients have seen"):
+        testing.run(drifting, crash="everywhere")
 
 
 PAYMENT = """

@@ -127,7 +127,7 @@ export class RoleSignals implements Signals {
 
   publish(value: unknown): Promise<void> {
     return perform(this.#instance, "publish", (instance) =>
-      supported(instance, "publish").outbox.emit({ type: "publish" }, small(encode(value), "the published value")),
+      supported(instance, "publish").outbox.emit({ type: "publish", resumed: instance.progress.hasResumed || undefined }, small(encode(value), "the published value")),
     );
   }
 

@@ -96,6 +96,8 @@ export class Progress {
   #loopDraws = 0;
   /** Set from a restore until the role has caught up with the checkpoint. */
   #isCatchingUp = false;
+  /** The role is restored, and has passed its checkpoint or made a call since. */
+  hasResumed = false;
   #nowMs: number;
 
   constructor(
@@ -247,6 +249,7 @@ export class Progress {
   }
 
   #catchUp(): undefined {
+    this.hasResumed ||= this.#isCatchingUp;
     this.#isCatchingUp = false;
     return void this.draws.catchUp();
   }

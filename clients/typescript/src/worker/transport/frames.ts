@@ -281,7 +281,7 @@ export type FromWorker =
   | { type: "dead_letters"; total: number }
   | { type: "callback"; token: string; key?: string; closed?: boolean; public_url?: string; link?: { to: string; label: string; form: string } }
   | { type: "label"; key: string; value: string }
-  | { type: "publish" }
+  | { type: "publish"; resumed: true | undefined }
   | { type: "log"; level: string; text: string; undone?: string }
   | { type: "undone"; key: string }
   | { type: "drawn"; number: number; saved?: boolean; forked?: boolean }

@@ -302,6 +302,10 @@ class Progress:
         self._occurrences.clear()
         return True
 
+    def has_resumed(self) -> bool:
+        """Whether the role is restored, and has passed its checkpoint or made a call since."""
+        return self.is_restored and self._saved_draws is None
+
     def is_restored_state(self, state: Any) -> bool:
         """Whether the role is returning to its checkpoint with the state that it saved, as far as that is known."""
         if self._saved_draws is None or not self._is_repeat(state):
