@@ -34,7 +34,7 @@ def act(call: str, reference: str) -> object:
         case "broken":
             raise rekindle.OutcomeUnknown("no reply")
         case "raise" if is_first:
-            raise ConnectionError("refused")
+            raise ConnectionRefusedError("refused")
         case "late" if is_first:
             time.sleep(2)
     return call

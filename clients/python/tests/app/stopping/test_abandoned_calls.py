@@ -132,7 +132,7 @@ def test_a_step_that_is_abandoned_while_it_waits_for_another_never_starts(provid
         assert (*provider.end(handle), provider.effects) == ("completed", [], ["first", "third", "undo first"])
 
 
-def test_a_step_that_is_left_running_is_listed(provider):
+def test_a_booking_that_is_left_running_pauses_the_session(provider):
     seen = []
 
     @provider.app.workflow
@@ -144,7 +144,7 @@ def test_a_step_that_is_left_running_is_listed(provider):
     provider.hold("loser")
     with provider.serve() as client:
         abandon(provider, handle := client.start(flow), "loser", seen)
-        assert (*provider.end(handle), provider.effects) == ("completed", [("book", "unreceived")], ["loser"])
+        assert (*provider.end(handle), provider.effects) == ("paused", [("book", "unreceived")], ["loser"])
 
 
 def test_an_abandoned_child_cleans_up_before_the_next_effect(provider):
