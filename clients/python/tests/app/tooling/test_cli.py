@@ -177,7 +177,7 @@ def test_a_deletion_by_age_tests_the_end_of_a_session(dev):
         return [it.id for it in sessions]
 
     with dev.client() as client:
-        early, late = (client.start("shop", {}, id=id, delay="1h", labels={"batch": 9}) for id in ("early", "late"))
+        early, late = (client.start("shop", {}, id=id, delay="1h", labels={"batch": 9}) for id in ("aged-early", "aged-late"))
         early.terminate()
         line = until(lambda: early.status().finished) + timedelta(milliseconds=1)
         # The cluster's clock has passed the line once a session starts after it.
@@ -185,11 +185,11 @@ def test_a_deletion_by_age_tests_the_end_of_a_session(dev):
         until(lambda: next(clock).status().started > line)
         late.terminate()
         until(lambda: late.status().finished)
-        assert ids(client.list(labels={"batch": 9}, until=line)) == ["late", "early"]
-        assert ids(client.list(labels={"batch": 9}, ended_until=line)) == ["early"]
-        assert ids(client.list(labels={"batch": 9}, ended_since=line)) == ["late"]
+        assert ids(client.list(labels={"batch": 9}, until=line)) == ["aged-late", "aged-early"]
+        assert ids(client.list(labels={"batch": 9}, ended_until=line)) == ["aged-early"]
+        assert ids(client.list(labels={"batch": 9}, ended_since=line)) == ["aged-late"]
         dev.cli("session", "delete", "--label", "batch=9", "--until", line.isoformat().replace("+00:00", "Z"))
-        assert ids(client.list(labels={"batch": 9})) == ["late"]
+        assert ids(client.list(labels={"batch": 9})) == ["aged-late"]
 
 
 @pytest.mark.parametrize(("text", "cause"), [("", "is not JSON: it is empty"), ('{"a": 1,\n', "line 2"), (None, "No such file")])
