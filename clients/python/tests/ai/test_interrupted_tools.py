@@ -120,6 +120,17 @@ def test_the_model_call_of_a_prebuilt_agent_runs_again(sessions: Sessions, model
     assert crash_in(sessions, workflow(ask), "agent") == 2
 
 
+def test_a_lost_reply_in_a_tool_does_not_reach_the_model(sessions: Sessions, model: MockModel) -> None:
+    def refund() -> str:
+        """Refunds."""
+        raise ConnectionResetError
+
+    model.script = calling(("refund", {}), ("refund", {}))
+    with pytest.raises(rekindle.SessionPaused, match="tool `refund` was interrupted"):
+        sessions.run(workflow(lambda ctx: openai_tool(refund, {})))
+    assert len(model.requests) == 1
+
+
 def test_a_crash_in_a_hand_off_pauses_only_if_it_has_a_callback(sessions: Sessions, model: MockModel) -> None:
     model.script = calling(("transfer_to_billing", {}))
 
