@@ -424,7 +424,7 @@ impl Adapter {
             }
             WorkerLine::Abandon { key } => self.saved.steps.abandon(&key),
             WorkerLine::Output { data } => {
-                self.out.frame(FromWorker::Output { content_type: json(), digest: None }, Some(&data))
+                self.out.frame(FromWorker::Output { content_type: json(), digest: None }, Some(&data));
             }
             WorkerLine::Publish { data } => {
                 self.out

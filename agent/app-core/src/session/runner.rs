@@ -14,6 +14,7 @@ use super::{monitor, review, stopping};
 use crate::channels::{Receiver, receives, request_for};
 use crate::interactions::matching::memos;
 use crate::interactions::matching::shown::Comparison;
+use crate::interactions::matching::shown_values::Value;
 use crate::interactions::stopping::abandonment;
 use crate::interactions::waits::{cancellations, native_timers, prompts, signals, timers};
 use crate::interactions::{Action, Arrival, Cancel, Expected, Instance, StepLog};
@@ -341,15 +342,7 @@ impl Runner<'_> {
                 self.stores.channels.send(self.track, transition, payload, copies, self.env, &mut self.stores.reporter);
                 self.track.pass(Some(event));
             }
-            Some(Action::Output(value)) => {
-                self.comparison().record_output(&value);
-                self.stores.reporter.push_now(Record::Output { role, payload: value.payload });
-                if self.env.spec.has_nondeterministic_role() {
-                    self.stores.checkpointer.schedule.note_output(role, self.track.progress.position);
-                }
-                self.track.progress.outputs += 1;
-                self.track.pass(Some(Event::Output));
-            }
+            Some(Action::Output(value)) => self.emit(value),
             Some(Action::Stream(payload)) => {
                 if is_live {
                     self.stores.reporter.stream(role, "", self.track.progress.streamed, Some(payload), self.env);
@@ -407,6 +400,17 @@ impl Runner<'_> {
             Some(Action::Done { .. }) | None => return Ok(false),
         }
         Ok(true)
+    }
+
+    fn emit(&mut self, output: Value) {
+        let role = self.track.role;
+        self.comparison().record_output(&output);
+        self.stores.reporter.push_now(Record::Output { role, payload: output.payload });
+        if self.env.spec.has_nondeterministic_role() {
+            self.stores.checkpointer.schedule.note_output(role, self.track.progress.position);
+        }
+        self.track.progress.outputs += 1;
+        self.track.pass(Some(Event::Output));
     }
 
     fn save(&mut self, network: &Network, state: Payload) {
