@@ -99,7 +99,8 @@ mod tests {
         assert_eq!(exceeds("Applications/Start", with_input.encode_to_vec()), [false, false]);
 
         let role = v1::RoleSpec { command: vec![String::new(); 4], ..Default::default() };
-        let nested = v1::StartSessionRequest { roles: vec![role; 2], ..Default::default() };
+        let spec = Some(v1::SessionSpec { roles: vec![role; 2], ..Default::default() });
+        let nested = v1::StartSessionRequest { spec, ..Default::default() };
         assert_eq!(exceeds("Cluster/StartSession", nested.encode_to_vec()), [true, false]);
     }
 

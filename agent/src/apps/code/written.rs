@@ -1,7 +1,7 @@
 //! Keeps the files that workers write in a release's directory, and links them into the app's other releases.
 //!
 //! Invariants
-//! * a written file never moves, because a worker of its release may have it open, and SQLite finds its journal by the real path;
+//! * a written file never moves, because a worker of its release may have it open, and `SQLite` finds its journal by the real path;
 //! * the cache keeps a directory that has such a file, or that records the deletion of one;
 //! * a file whose link a worker has deleted or replaced is not linked again.
 
@@ -42,8 +42,8 @@ pub(super) fn adopt(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let (Some(mut own), Some(releases)) = (Release::read(&directory), releases(&directory)) else {
         return Ok(Vec::new());
     };
-    let places = fs::read_dir(releases)?.flatten().map(|entry| entry.path().join("content"));
-    let others: Vec<Release> = places.filter(|it| *it != directory).filter_map(|it| Release::read(&it)).collect();
+    let contents = fs::read_dir(releases)?.flatten().map(|entry| entry.path().join("content"));
+    let others: Vec<Release> = contents.filter(|it| *it != directory).filter_map(|it| Release::read(&it)).collect();
     let all = || others.iter().chain([&own]);
     let ended: BTreeSet<Placed> = all().flat_map(Release::unlinked).cloned().collect();
     let written = all().flat_map(|release| &release.written);

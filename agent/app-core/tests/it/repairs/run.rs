@@ -267,8 +267,9 @@ impl Run {
         let named = reason.split("--confirm ").skip(1).filter_map(|rest| rest.split([' ', '`']).next());
         let confirmed = named.map(|name| name.trim_matches('\'').to_owned()).collect();
         let signals = self.world.approver.letters.iter().map(|it| signal_name(it.call));
-        let names = signals.chain(["callback".to_owned(), REPLY.to_owned()]);
-        let choices = self.choose(names.filter(|it| refusal.to_string().contains(&format!("`--keep {it}`"))).collect());
+        let answers = signals.chain(["callback".to_owned(), REPLY.to_owned()]);
+        let choices =
+            self.choose(answers.filter(|it| refusal.to_string().contains(&format!("`--keep {it}`"))).collect());
         let command = AppCommand::ResumeRepair(Box::new(ResumeRepair {
             id: id(SESSION),
             undone: Vec::new(),

@@ -127,12 +127,12 @@ pub(crate) fn follow_repair(context: &mut ApplyContext<'_>, generation: Generati
     if wanted == held {
         return;
     }
-    let hold = Hold { cause: HoldCause::Repair, by: generation, id: session.id.clone() };
+    let repair = Hold { cause: HoldCause::Repair, by: generation, id: session.id.clone() };
     for child in wanted.difference(&held) {
-        place(context, *child, &hold);
+        place(context, *child, &repair);
     }
     for child in held.difference(&wanted) {
-        lift(context, *child, std::slice::from_ref(&hold), |_| {});
+        lift(context, *child, std::slice::from_ref(&repair), |_| {});
     }
     drop(context.change_head(generation, |session, _, _| session.lifecycle.change_holds(|it| it.children = wanted)));
 }
