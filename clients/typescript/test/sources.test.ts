@@ -106,6 +106,7 @@ for (const shape of ["head", "tail"]) {
       const seen = (ctx.restored as unknown[] | undefined) ?? [];
       while (seen.length < 4) {
         if (shape === "head") await ctx.checkpoint(seen);
+        Array.from({ length: 70 }, () => Math.random());
         const drawn = [performance.now(), ctx.uuid(), randomUUID(), Date.now(), Math.random()];
         await ctx.sleep(1);
         seen.push([drawn, performance.now(), randomUUID()]);

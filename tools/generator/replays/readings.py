@@ -11,6 +11,7 @@ from ..history import Event, Violation
 from .programs import Op
 
 _KINDS = {"read": 6, "book": 4, "look": 2, "sleep": 1, "gather": 2, "output": 1, "burst": 1}
+_IN_REPAIRS = {"book": "charge", "output": "read"}
 
 
 @dataclass
@@ -32,7 +33,7 @@ class Writer(Dice):
     """Each round ends with a wait, at which the session is evicted."""
 
     def program(self) -> Readings:
-        """A repair keeps the later effects, so they are irreversible there, and get no time as an argument."""
+        """A repair keeps the later effects, so they are irreversible there, and get no time as an argument. It refuses to pass an output."""
         count, operation = self._pick(1, 2, 3), self._pick("none", "rewind", "fork", "repair")
         rounds, line, target = [], 0, self._random.randrange(count)
         for number in range(count):
@@ -50,7 +51,7 @@ class Writer(Dice):
     def _op(self, kind: str, operation: str) -> Op:
         if kind == "gather":
             return Op(kind, self._id(), blocks=[[self._op(it, operation) for it in ("book", "read")] for _ in range(2)])
-        return Op("charge" if kind == "book" and operation == "repair" else kind, self._id(), self._pick(1, 5, 20))
+        return Op(_IN_REPAIRS.get(kind, kind) if operation == "repair" else kind, self._id(), self._pick(1, 5, 20))
 
 
 def check(program: Readings, events: list[Event], statuses: list[str]) -> list[Violation]:

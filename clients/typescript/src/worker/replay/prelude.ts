@@ -18,6 +18,8 @@ export class Prelude {
   #repeats: Map<string, number> | undefined;
   #isFirstRound = true;
   #examined = 0;
+  /** The role has made no call since its checkpoint. A role that is restored there passes the same sites, so none may be missed. */
+  #followsCheckpoint = false;
 
   constructor(
     private readonly landmarks: Landmarks,
@@ -36,17 +38,20 @@ export class Prelude {
 
   catchUp(): void {
     this.#repeats = undefined;
+    this.#followsCheckpoint = false;
   }
 
   endRound(): void {
     this.#isFirstRound = false;
     this.#examined = 0;
+    this.#followsCheckpoint = true;
   }
 
   /** The site of the running call, if it can matter. */
   siteOf(kind: string): string | undefined {
     if (!this.#isFirstRound && this.values.size === 0) return undefined;
-    if (!this.isRepeating && this.#examined++ >= (this.#isFirstRound ? EXAMINED_FIRST_CALLS : EXAMINED_CALLS)) return undefined;
+    const limit = this.#isFirstRound ? EXAMINED_FIRST_CALLS : EXAMINED_CALLS;
+    if (!this.isRepeating && !this.#followsCheckpoint && this.#examined++ >= limit) return undefined;
     const here = `${kind} ${this.landmarks.here(kind)}`;
     return this.#isFirstRound || this.values.has(here) ? here : [...this.values.keys()].find((other) => overlaps(here, other));
   }
