@@ -78,8 +78,8 @@ test("a replay at each wait finds a call that differs", async () => {
     await ctx.step(`step ${calls++}`, () => 0);
     await ctx.sleep("1d");
   });
-  await assert.rejects(testing.run(drifting, undefined, { replay: true }), testing.Nondeterminism);
-  await testing.run(drifting);
+  await assert.rejects(testing.run(drifting, undefined), testing.Nondeterminism);
+  await testing.run(drifting, undefined, { replay: false });
 });
 
 test("a misspelt mock and a real compensation warn, and do not run in strict mode", async () => {

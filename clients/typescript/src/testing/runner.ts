@@ -81,7 +81,7 @@ async function search(plan: Plan, cluster: Cluster): Promise<Report> {
           throw new AppError("`cancel` and `check` need a newer `rekindle`; use the binary of the same release as this package");
         }
         const runs = plan.cast.isEmpty ? [] : outcomes.filter(({ point }) => point === undefined);
-        return { ...createReport(findings, values, outcomes, first?.warnings ?? []), runs, received: runs[0]?.received ?? {} };
+        return { ...createReport(findings, values, outcomes, [...new Set(first?.warnings)]), runs, received: runs[0]?.received ?? {} };
       }
     }
   }

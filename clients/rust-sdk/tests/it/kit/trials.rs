@@ -6,7 +6,7 @@ use std::process::Output;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use rekindle_sdk::testing::{Verdict, replay, replay_verdicts};
-use rekindle_sdk::{App, Context, ErrorKind, Result, ServeOptions, Workflow, step};
+use rekindle_sdk::{App, Context, ErrorKind, OnChange, Result, ServeOptions, Workflow, step};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use tokio::sync::Mutex;
@@ -48,6 +48,7 @@ fn shop(step: &'static str, cents: u32) -> App {
         .workflow("pay", move |ctx: Context| async move { Ok(ctx.step_with(step, charge, cents).await?) })
         .register(QUOTE, async |ctx: Context, ()| Ok(ctx.step_with("price", price, 5).await.map(drop)?))
         .register(STOCK, async |ctx: Context, ()| Ok(ctx.run(COUNT, ()).await.map(drop)?))
+        .on_change(OnChange::Report)
         .max_restarts(1)
 }
 
