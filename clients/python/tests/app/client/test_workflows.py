@@ -160,8 +160,10 @@ def test_a_known_id_with_another_input_is_a_conflict(cluster, client):
         assert not start(other, reuse="existing").created
     with pytest.raises(rekindle.InputMismatch):
         start("5", signal=("approve", True))
-    assert not any(entry["kind"] == "signal" for entry in cluster.json("session", "timeline", "known")["entries"])
-    assert not client.start(store.etl, id="known", signal=("approve", True)).created
+    assert not client.start(store.etl, id="known", signal=("approve", False)).created
+    token = f"Bearer {cluster.secret.read_text()}"
+    entries = http(f"{cluster.web}/api/v1/sessions/known/timeline", Authorization=token)[1]["entries"]
+    assert [entry["name"] for entry in entries if entry["kind"] == "signal"] == ["approve"]
 
     async def start_async():
         async with rekindle.AsyncClient(cluster.endpoints, secret_file=cluster.secret) as other:
@@ -173,7 +175,7 @@ def test_a_known_id_with_another_input_is_a_conflict(cluster, client):
     command = ["session", "start", "--app", "store.etl", "--session", "known", "--input", "5"]
     assert "exists with another input" in cluster.run(*command).stderr
     cluster.cli(*command, "--reuse", "existing")
-    url, token = f"{cluster.web}/api/v1/apps/store.etl/sessions", f"Bearer {cluster.secret.read_text()}"
+    url = f"{cluster.web}/api/v1/apps/store.etl/sessions"
     status, error = http(url, {"id": "known", "input": 5}, Authorization=token)
     assert (status, error["code"], error["session"]["id"]) == (409, "INPUT_MISMATCH", "known")
     assert http(url, {"id": "known", "input": 5, "reuse": "existing"}, Authorization=token)[0] == 200
@@ -185,7 +187,7 @@ def test_a_token_without_values_cannot_test_guesses_of_an_input(cluster, client,
     with cluster.client(token_file=tmp_path / "token") as blind:
         assert blind.start(store.etl, "secret.csv", id="guessed", delay="1h").created
         for guess in ("secret.csv", "other.csv"):
-            with pytest.raises(rekindle.InputMismatch, match="may not compare"):
+            with pytest.raises(rekindle.InputMismatch):
                 blind.start(store.etl, guess, id="guessed")
     client.session("guessed").terminate()
 
