@@ -264,8 +264,8 @@ impl Run {
             let repeats = reason.starts_with("the repair would leave behind");
             return if repeats { Err(format!("a resume without a flag has accepted: {reason}")) } else { Ok(()) };
         };
-        let named = reason.split("--confirm ").skip(1).filter_map(|rest| rest.split([' ', '`']).next());
-        let confirmed = named.map(|name| name.trim_matches('\'').to_owned()).collect();
+        let effects = reason.split("--confirm ").skip(1).filter_map(|rest| rest.split([' ', '`']).next());
+        let confirmed = effects.map(|name| name.trim_matches('\'').to_owned()).collect();
         let signals = self.world.approver.letters.iter().map(|it| signal_name(it.call));
         let answers = signals.chain(["callback".to_owned(), REPLY.to_owned()]);
         let choices =

@@ -102,6 +102,6 @@ def test_a_rewind_undoes_the_race(cluster, monkeypatch):
     with race.app.serve(endpoints=cluster.endpoints) as client:
         handle = client.start(race.flow)
         until(lambda: race.counts)
-        handle.rewind(step="0/step/poll/5", confirm=["poll"])
+        handle.rewind(step="0/step/poll/5", confirm=["poll", "report"])
         race.replay(handle, 2)
     assert race.counts == [RACED, ROUNDS, ROUNDS]

@@ -122,16 +122,16 @@ pub(crate) fn check_released(session: &SessionHead) -> Result<(), Refusal> {
 /// Holds the children that are past the line of the session's repair, and releases those that no longer are.
 pub(crate) fn follow_repair(context: &mut ApplyContext<'_>, generation: Generation) {
     let Some(session) = context.state.loaded(generation).filter(|_| context.level.has(Feature::Holds)) else { return };
-    let held = session.lifecycle.holds.as_ref().map(|it| it.children.clone()).unwrap_or_default();
-    let wanted = children_past_line(context.state, session, &held);
-    if wanted == held {
+    let current = session.lifecycle.holds.as_ref().map(|it| it.children.clone()).unwrap_or_default();
+    let wanted = children_past_line(context.state, session, &current);
+    if wanted == current {
         return;
     }
     let repair = Hold { cause: HoldCause::Repair, by: generation, id: session.id.clone() };
-    for child in wanted.difference(&held) {
+    for child in wanted.difference(&current) {
         place(context, *child, &repair);
     }
-    for child in held.difference(&wanted) {
+    for child in current.difference(&wanted) {
         lift(context, *child, std::slice::from_ref(&repair), |_| {});
     }
     drop(context.change_head(generation, |session, _, _| session.lifecycle.change_holds(|it| it.children = wanted)));
