@@ -92,7 +92,7 @@ def test_bulk_actions_reach_only_the_matching_sessions(cluster):
         start(cluster, "bulk", id, "wait", "--label", f"team={team}")
     reach(cluster, "bulk", "waiting", 3)
 
-    assert ids(call(cluster, "session rewind --label team=blue --step reserve --confirm reserve")) == ["b3"]
+    assert ids(call(cluster, "session rewind --label team=blue --step reserve --undone reserve")) == ["b3"]
     until(lambda: (cluster.directory / "bulk.effects").read_text().count("reserve") == 4)
     assert ids(call(cluster, "session pause --label team=red --dry-run")) == ["b1", "b2"]
     assert ids(call(cluster, "session list --app bulk --status paused")) == []
