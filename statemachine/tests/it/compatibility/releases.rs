@@ -55,7 +55,8 @@ const RELEASES: [(&str, &str); 7] = [
     ),
     (
         "cf139602",
-        "Adopt Archive Callback Delegation DeleteApp Deploy Erase Expire Offload Operate Place Promote Rebind RecordStore Relocate \
+        // Its rollout uses `Transfer` in place of `Adopt`.
+        "Archive Callback Delegation DeleteApp Deploy Erase Expire Offload Operate Place Promote Rebind RecordStore Relocate \
          Report Restore Rollout Schedule Send Signal Start StartChild Tick Transfer Vacated Wake",
     ),
 ];
