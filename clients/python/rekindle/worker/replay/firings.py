@@ -30,6 +30,8 @@ _MAX_DELAY_MS = 1 << 50
 _PRUNING_SLACK = 64
 # A replay waits for a thread of the role twice as long as the recorded run did, and this much longer.
 _PATIENCE_SECONDS = 5.0
+# A journal without readings of the clock has the delay that was really left, which is a little less than by the logical time.
+_DELAY_SLACK_SECONDS = 1.0
 # In the test kit every frame counts as progress, so a task that polls gets only so many records between two calls.
 _KIT_SLEEPS, _KIT_TIMEOUTS = 3, 20
 
@@ -216,7 +218,7 @@ class Firings:
                 for found in timers:
                     self._skipped_seconds = max(self._skipped_seconds, found.due + found.lead - time.monotonic())
                     if isinstance(found.callback, Alarm):
-                        found.callback.recorded_delay = (name.delay_ms + 1) / 1000
+                        found.callback.recorded_delay = name.delay_ms / 1000 + _DELAY_SLACK_SECONDS
                 self._fire(timers)
             return
         self.is_asking = False
