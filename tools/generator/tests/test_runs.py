@@ -54,10 +54,11 @@ def test_kills_of_workers_agents_and_leaders_are_transparent(language):
 
 
 # These fail in release 0.4.0: by doubts, a pool's keys, draws, a callback, a deadline, a cleanup and an operator's repairs.
+# In the last, a role retries a step in doubt after a rollback has left its earlier retries behind.
 @pytest.mark.slow
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_effects_in_doubt_are_undone_or_named(language):
-    assert run(language, (83, 141, 218, 89, 213, 129, 824, 1664, 393, 2099), "--oracle", "--nodes", "1") == 0
+    assert run(language, (83, 141, 218, 89, 213, 129, 824, 1664, 393, 2099, 119), "--oracle", "--nodes", "1") == 0
 
 
 # The mode fails unless a run loses an outcome that its role has seen.

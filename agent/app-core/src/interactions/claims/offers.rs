@@ -11,7 +11,7 @@ use rekindle_statemachine::printable::shell_word;
 use rekindle_wire::outcomes::{Cause, Miss};
 
 use super::repairs::{Similarity, similarity};
-use super::rules::{Likeness, Request};
+use super::rules::{Likeness, Request, Ruling};
 use crate::interactions::CallLog;
 use crate::interactions::instance::{Interest, Step};
 use crate::interactions::ledger::describe;
@@ -99,6 +99,14 @@ impl CallLog {
         if let Some(offer) = offer.filter(|offer| offer.state != state) {
             let offer = Some(KeyOffer { state, ..offer });
             self.decide(Decision::Offer { role, key: key.to_owned(), offer }, env, reporter);
+        }
+    }
+
+    /// A leftover that has passed its key on has none under which a request could run. The request may retry a later step instead.
+    pub(crate) fn skip_taken_offer(&self, ruling: Ruling) -> Ruling {
+        match &ruling {
+            Ruling::Resume(id) if self.state.leftover(id).is_some_and(|it| it.call.has_passed_key_on()) => Ruling::New,
+            _ => ruling,
         }
     }
 

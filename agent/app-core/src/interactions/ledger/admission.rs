@@ -78,6 +78,7 @@ impl CallLog {
             }
             return Admission::Later;
         };
+        let ruling = self.skip_taken_offer(ruling);
         if matches!(ruling, Ruling::New) && self.pause_for_spent_uuid(&request, env, reporter) {
             return Admission::Blocked;
         }
