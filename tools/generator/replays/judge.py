@@ -95,9 +95,11 @@ def _effects(program: Op, events: list[Event], course: Course, listed: Collectio
     def overlaps(id: int, other: int) -> bool:
         return first["begin", other] < first["effect", id] and at["return", id] < at["cancel", other]
 
-    lost = acted & abandoned
+    lost, untaken = acted & abandoned, set[int]()
     for op in program.walk():
         if op.kind in ("gather", "group") and ("begin", op.id) in at and ("return", op.id) not in at:
+            # The variant of a step says whether it has a compensation.
+            untaken |= {it.id for it in op.walk() if it.id in steps and it.variant}
             rivals = [it.id for it in op.walk() if it.id in abandoned and it.id in acted]
             results = [block[-1].id for block in op.blocks if block[-1].id in steps and ("return", block[-1].id) in at]
             lost |= {id for id in results if any(overlaps(id, other) for other in rivals)}
@@ -109,7 +111,7 @@ def _effects(program: Op, events: list[Event], course: Course, listed: Collectio
             yield Violation("leftover", f"the result of step {id} was lost, and it is neither compensated nor listed")
         elif id in undone and id not in abandoned:
             yield Violation("undone", f"step {id} is compensated, although its caller has received it")
-        elif is_listed and id not in abandoned | lost and not _may_overlap(program, id, at):
+        elif is_listed and id not in abandoned | lost | untaken and not _may_overlap(program, id, at):
             yield Violation("needless report", f"step {id} is listed, but no call was abandoned beside it")
         if len({event.value for event in events if (event.event, event.id) == ("effect", id)}) > 1:
             yield Violation("twice", f"step {id} has acted under two keys")

@@ -139,8 +139,14 @@ class _Judge:
             if id in self._keys and id not in self._undone and self._fate(id) is None:
                 yield "lost", f"step {id} succeeded beside a call that was abandoned with their block, and is not listed"
         for id in sorted(self._reference.effects):
-            if (fate := self._fate(id)) and not (fate == "unreceived" and self._overlaps_abandoned_call(id)):
+            may_be_lost = self._overlaps_abandoned_call(id) or self._is_untaken(id)
+            if (fate := self._fate(id)) and not (fate == "unreceived" and may_be_lost):
                 yield "needless report", f"step {id} is listed as {fate}, but its caller has received it"
+
+    def _is_untaken(self, id: int) -> bool:
+        """Whether it is a reversible step in a branch of a block that has raised."""
+        blocks = (op for op in self._ops.values() if op.kind in ("gather", "group") and any(it.id == id for it in op.walk()))
+        return self._ops[id].reversible and any(f"{mark} {op.id}" in self._first for op in blocks for mark in ("error", "cancel"))
 
     def _overlaps_abandoned_call(self, id: int) -> bool:
         """The agent cannot tell whether the result of such a step was lost with its block."""
