@@ -36,7 +36,7 @@ def check(binary: Path, only: list[str]) -> int:
         print(f"{name}: {'BROKEN' if breaks else 'ok'}", *breaks, sep="\n    ", flush=True)
         failed |= bool(breaks)
     if failed:
-        print("hint: programs rely on the lines above; keep the old name or type, and add the new one beside it")
+        print("hint: programs rely on the lines above; if users gain from the change, delete them and give the changelog its upgrade step")
     return int(failed)
 
 
