@@ -75,6 +75,11 @@ def implied_on_change(edition: int | None) -> str:
     return "report" if edition == 1 else "pause"
 
 
+def checks_readings(rules: Rules, edition: int | None) -> bool:
+    """Whether a compensation that declares no reading has its captured values compared with the recorded ones."""
+    return rules.recollects_values or edition == 2
+
+
 def registered(of_app: int | None, of_workflows: Iterable[tuple[str, int | None]]) -> dict[str, int]:
     """What a worker tells its agent: the app's edition under the empty name, and each workflow's that differs."""
     own = held(of_app) or 3

@@ -17,7 +17,7 @@ from functools import cached_property, partial
 from types import CellType, FunctionType, MethodType
 from typing import Any, Literal
 
-from ... import codecs
+from ... import codecs, editions
 from ...codecs import envelope, exact
 from ...codecs.envelope import TAG
 from ...codecs.fields import FieldLost
@@ -36,7 +36,7 @@ _CLASS_NAME = re.compile(r'(\{"\$rk": \["\w+", )"[\w.]+:[^"]+"')
 
 def trailer(run: RoleRun, step: object, count: int, declared: Reading | None) -> bytes:
     """Follows a description, where earlier releases ignore it. It has the step's reading and positional parameters."""
-    name = declared or run.reading or ("checked" if run.rules.recollects_values or run.held_edition == 2 else "")
+    name = declared or run.reading or ("checked" if editions.checks_readings(run.rules, run.held_edition) else "")
     return _TRAILER + " ".join([f"{_loading(run)}:{name}", *parameters(step, count)]).encode()
 
 
