@@ -182,7 +182,12 @@ test("a replay keeps the verdict on a signal", async () => {
   };
   const strict = (): never => assert.fail("too small");
   assert.deepEqual(types(await run(strict, await run())), ["failed"]);
-  only(await run(undefined, await run(strict)), "listen");
+  // An operator who discards the signal turns the disputed memo of the pause into a stored one.
+  const paused = await run(strict);
+  assert.deepEqual(types(paused), ["memo", "failed"]);
+  const discarded = await run(strict, paused);
+  only(discarded, "listen");
+  only(await run(undefined, [...paused, ...discarded]), "listen");
 });
 
 test("an app has safe defaults, explicit options win, and an old edition is refused", () => {
