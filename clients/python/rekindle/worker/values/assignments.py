@@ -18,7 +18,12 @@ _ITEM_OPERATIONS = frozenset(("STORE_SUBSCR", "DELETE_SUBSCR", "STORE_SLICE"))
 _ITEM_METHODS = frozenset(
     name for cls in (list, dict, set) for name in vars(cls) if not any(hasattr(it, name) for it in (tuple, frozenset))
 ) - {"get", "items", "keys", "values", "fromkeys"}
-_TESTS = ("COMPARE_OP", "CONTAINS_OP", "IS_OP", "JUMP_IF", "POP_JUMP", "TO_BOOL", "UNARY_NOT")
+_COMPARISONS = ("COMPARE_OP", "CONTAINS_OP", "IS_OP")
+_TESTS = (*_COMPARISONS, "JUMP_IF", "POP_JUMP", "TO_BOOL", "UNARY_NOT")
+_READS = ("LOAD_ATTR", "LOAD_METHOD")
+_CONSUMERS = ("CALL", "PRECALL", "STORE_", "DELETE_", "POP_")
+_ENDS = ("GET_", "JUMP", "RAISE", "RERAISE", "RETURN_", "YIELD_")
+_MAX_FOLLOWED = 64
 _CONSTRUCTORS = frozenset(("__init__", "__post_init__"))
 
 
@@ -32,6 +37,8 @@ class Operations(NamedTuple):
     assigned: frozenset[str] = frozenset()
     tested: frozenset[str] = frozenset()
     """The attributes on which they branch."""
+    returned: frozenset[tuple[str, str]] = frozenset()
+    """The name of a function, with an attribute that it returns."""
     changes_items: bool = False
 
     def assigns(self, attribute: str) -> bool:
@@ -52,7 +59,10 @@ def of_step(objects: Iterable[Any]) -> Operations:
             variables = [function.__globals__.get(name) for name in names]
             owners.update(it for it in variables if type(it) is ModuleType and is_own(it))
             pending += variables + [vars(owner).get(name) for owner in owners for name in names]
-    return _union(found.values())
+    whole = _union(found.values())
+    while more := {attribute for getter, attribute in whole.returned if getter in whole.tested} - whole.tested:
+        whole = whole._replace(tested=whole.tested | more)
+    return whole
 
 
 def _function(value: Any) -> FunctionType | None:
@@ -68,7 +78,8 @@ def _function(value: Any) -> FunctionType | None:
 def _of_code(code: CodeType) -> Operations:
     """Includes its nested functions."""
     instructions = list(dis.get_instructions(code))
-    tested = {it.argval for at, it in enumerate(instructions) if it.opname == "LOAD_ATTR" and _is_test(instructions[at + 1 : at + 5])}
+    reads = [(it.argval, _uses(instructions, at)) for at, it in enumerate(instructions) if it.opname in _READS]
+    tested = {name for name, uses in reads if "test" in uses}
     if not {"getattr", "hasattr"}.isdisjoint(code.co_names):
         tested.update(it for it in code.co_consts if isinstance(it, str))
     own = Operations(
@@ -76,10 +87,62 @@ def _of_code(code: CodeType) -> Operations:
         frozenset(it.argval for it in instructions if it.opname in ("STORE_DEREF", "DELETE_DEREF")),
         frozenset(it.argval for it in instructions if it.opname in ("STORE_ATTR", "DELETE_ATTR")),
         frozenset(tested),
+        frozenset((code.co_name, name) for name, uses in reads if "return" in uses),
         any(it.opname in _ITEM_OPERATIONS for it in instructions) or not _ITEM_METHODS.isdisjoint(code.co_names),
     )
     whole = _union([own, *(_of_code(it) for it in code.co_consts if isinstance(it, CodeType))])
     return whole._replace(variables=whole.variables.intersection(code.co_freevars))
+
+
+def _uses(instructions: list[dis.Instruction], start: int) -> set[str]:
+    """Whether the attribute that an instruction loads reaches a "test" or a "return", also through local variables."""
+    uses = {"test"} if _is_test(instructions[start + 1 : start + 5]) else set()
+    pending, seen = [start], set()
+    while pending:
+        use, variable = _follow(instructions, pending.pop())
+        uses.add(use)
+        if variable and variable not in seen:
+            seen.add(variable)
+            pending += (at for at, it in enumerate(instructions) if "LOAD_FAST" in it.opname and variable in _variables(it))
+    return uses
+
+
+def _follow(instructions: list[dis.Instruction], load: int) -> tuple[str, str]:
+    """Returns the use of a loaded value, and the local variable that gets it.
+
+    It passes through operators, containers, `get` and `bool`. The result of any other call that takes it is a new value,
+    such as a provider's reply.
+    """
+    # The number of entries above it on the stack. The load of a method pushes two.
+    above = _effect(instructions[load]) if instructions[load].opname in _READS else 0
+    is_in_bool = any(it.opname == "LOAD_GLOBAL" and it.argval == "bool" for it in instructions[max(load - 2, 0) : load])
+    for it in instructions[load + 1 : load + _MAX_FOLLOWED]:
+        if above == 0:
+            if it.opname.startswith(_TESTS):
+                return "test", ""
+            if it.opname == "RETURN_VALUE":
+                return "return", ""
+            if it.opname.startswith("STORE_FAST"):
+                return "store", _variables(it)[0]
+            if it.opname in _READS and it.argval != "get":
+                break
+        above += _effect(it)
+        is_consumed = above < 0 and it.opname.startswith(_CONSUMERS) and not (is_in_bool and "CALL" in it.opname)
+        if is_consumed or it.opname.startswith(_ENDS):
+            break
+        if above <= 0 and it.opname.startswith(_COMPARISONS):
+            return "test", ""
+        above = max(above, 0)
+    return "", ""
+
+
+def _effect(instruction: dis.Instruction) -> int:
+    return dis.stack_effect(instruction.opcode, instruction.arg, jump=False)
+
+
+def _variables(instruction: dis.Instruction) -> tuple[str, ...]:
+    """From Python 3.13 on, one instruction may name two."""
+    return instruction.argval if isinstance(instruction.argval, tuple) else (instruction.argval,)
 
 
 def _is_test(following: list[dis.Instruction]) -> bool:
@@ -89,6 +152,6 @@ def _is_test(following: list[dis.Instruction]) -> bool:
 
 
 def _union(parts: Iterable[Operations]) -> Operations:
-    names, variables, assigned, tested, changes_items = zip(Operations(), *parts, strict=True)
+    names, variables, assigned, tested, returned, changes_items = zip(Operations(), *parts, strict=True)
     union = frozenset[str]().union
-    return Operations(union(*names), union(*variables), union(*assigned), union(*tested), any(changes_items))
+    return Operations(union(*names), union(*variables), union(*assigned), union(*tested), frozenset().union(*returned), any(changes_items))

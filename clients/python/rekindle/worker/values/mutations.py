@@ -239,6 +239,16 @@ class _Comparison:
         remedy = f'give the class `@rekindle.connection_state("{name}")` if so, and `@rekindle.connection_state()` if it is data'
         return self._loss(f"`{type(client).__name__}.{name}` may describe a connection, which a replay does not restore: {remedy}")
 
+    def _doubt_of_new_client(self, path: Path) -> _Change | None:
+        """Like `_doubt`, for a member of an object that has connected only during this step."""
+        if self._role is None:
+            return None
+        for end in reversed(range(len(path))):
+            client, attributes = self._owners.get(path[:end], (None, []))
+            if attributes and may_be_holder(type(client)) and holds_resource(state.of(client).values()):
+                return self._doubt(client, attributes[path[end] - 1])
+        return None
+
     def _describe(self, value: Any, kind: Kind, before: list[Any], after: list[Any], is_exact: bool) -> list[_Change]:
         path = self._paths[id(value)]
         prefixes = [path[:end] for end in range(len(path), 0, -1)]
@@ -250,7 +260,7 @@ class _Comparison:
             holder = next((it for it in prefixes if it in self._owners and may_be_holder(type(self._owners[it][0]))), None)
         change = self._change(value, kind, before, after, holder, is_exact)
         if holder is None:
-            return [change]
+            return [self._doubt_of_new_client(path) or change]
         # It stays out of the record, and does not take the holder's other changes with it.
         omission = change._replace(items=None, moved={}, holder=(*holder, -1))
         client, attributes = self._owners[holder]

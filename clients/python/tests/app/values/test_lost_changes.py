@@ -150,6 +150,73 @@ def test_a_client_connects_again_and_keeps_its_data(cls: type[Api], method: str)
     assert run(body) == ["paid", 2]
 
 
+class Session(Api):
+    """Its methods reach their conditions indirectly."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.tokens: dict[str, str] = {}
+        self.sent: list[str] = []
+
+    @property
+    def is_open(self) -> bool:
+        return bool(self.token)
+
+    def login(self) -> str | None:
+        return self.token
+
+    def log_in(self) -> None:
+        self.token = self.tokens["eu"] = "secret"
+        self.pay()
+
+    def by_variable(self) -> None:
+        token = self.token
+        if token is None:
+            self.log_in()
+
+    def by_table(self) -> None:
+        is_known = {"eu": self.token, "us": None}.get("eu")
+        if not is_known:
+            self.log_in()
+
+    def by_property(self) -> None:
+        if not self.is_open:
+            self.log_in()
+
+    def by_method(self) -> None:
+        if self.login() != "secret":
+            self.log_in()
+
+    def by_item(self) -> None:
+        if self.tokens.get("eu") is None:
+            self.log_in()
+
+    def by_reply(self) -> None:
+        self.pay()
+        assert self.http is not None
+        self.sent.append("hello")
+        body = {"messages": self.sent, "number": self.calls}
+        reply = self.http.post("http://provider.test", json=body)
+        if reply.status_code != 200 or not self.http.post("http://provider.test", json=self.sent).text:
+            raise ValueError(self.calls)
+
+
+@pytest.mark.parametrize("method", ["by_variable", "by_table", "by_property", "by_method", "by_item"])
+def test_a_login_that_is_tested_indirectly_pauses(method: str) -> None:
+    with pytest.raises(testing.Nondeterminism, match=r"`Session\.tokens?` may describe a connection"):
+        run(lambda ctx: ctx.step("pay", getattr(Session(), method)))
+
+
+def test_a_test_of_a_reply_is_no_test_of_what_was_sent() -> None:
+    async def body(ctx: Context) -> Any:
+        session = Session()
+        await ctx.step("send", session.by_reply)
+        await ctx.sleep("1h")
+        return [session.sent, session.calls]
+
+    assert run(body) == [["hello"], 1]
+
+
 def test_concurrent_steps_may_share_the_client_of_a_library() -> None:
     async def body(ctx: Context) -> Any:
         http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200, headers={"set-cookie": "a=1"})))
