@@ -147,7 +147,7 @@ def test_an_unknown_workflow_lists_the_known_ones(client):
         client.start(store.parent, id="taken")
 
 
-def test_a_known_id_with_another_input_is_a_conflict(cluster, client):
+def test_a_known_id_with_another_input_is_a_conflict(cluster, client, tmp_path):
     def start(text, **options):
         return client.start(store.etl, JsonText(text), id="known", **options)
 
@@ -161,8 +161,7 @@ def test_a_known_id_with_another_input_is_a_conflict(cluster, client):
     with pytest.raises(rekindle.InputMismatch):
         start("5", signal=("approve", True))
     assert not client.start(store.etl, id="known", signal=("approve", False)).created
-    token = f"Bearer {cluster.secret.read_text()}"
-    entries = http(f"{cluster.web}/api/v1/sessions/known/timeline", Authorization=token)[1]["entries"]
+    entries = cluster.json("session", "show", "known", "--steps")["timeline"]["entries"]
     assert [entry["name"] for entry in entries if entry["kind"] == "signal"] == ["approve"]
 
     async def start_async():
@@ -175,6 +174,8 @@ def test_a_known_id_with_another_input_is_a_conflict(cluster, client):
     command = ["session", "start", "--app", "store.etl", "--session", "known", "--input", "5"]
     assert "exists with another input" in cluster.run(*command).stderr
     cluster.cli(*command, "--reuse", "existing")
+    cluster.cli("cluster", "token", "create", "starter", tmp_path / "token", "--permission", "operate")
+    token = f"Bearer {(tmp_path / 'token').read_text().strip()}"
     url = f"{cluster.web}/api/v1/apps/store.etl/sessions"
     status, error = http(url, {"id": "known", "input": 5}, Authorization=token)
     assert (status, error["code"], error["session"]["id"]) == (409, "INPUT_MISMATCH", "known")
