@@ -99,7 +99,7 @@ def _effects(program: Op, events: list[Event], course: Course, listed: Collectio
     for op in program.walk():
         if op.kind in ("gather", "group") and ("begin", op.id) in at and ("return", op.id) not in at:
             # The variant of a step says whether it has a compensation.
-            untaken |= {it.id for it in op.walk() if it.id in steps and it.variant}
+            untaken |= {it.id for it in op.walk() if it.id in steps and it.variant and op.kind == "group"}
             rivals = [it.id for it in op.walk() if it.id in abandoned and it.id in acted]
             results = [block[-1].id for block in op.blocks if block[-1].id in steps and ("return", block[-1].id) in at]
             lost |= {id for id in results if any(overlaps(id, other) for other in rivals)}

@@ -146,7 +146,8 @@ class _Judge:
     def _is_untaken(self, id: int) -> bool:
         """Whether it is a reversible step in a branch of a block that has raised."""
         blocks = (op for op in self._ops.values() if op.kind in ("gather", "group") and any(it.id == id for it in op.walk()))
-        return self._ops[id].reversible and any(f"{mark} {op.id}" in self._first for op in blocks for mark in ("error", "cancel"))
+        ends = (f"{mark} {op.id}" for op in blocks for mark in ("error", "cancel") if mark == "error" or op.kind == "group")
+        return self._ops[id].reversible and any(end in self._first for end in ends)
 
     def _overlaps_abandoned_call(self, id: int) -> bool:
         """The agent cannot tell whether the result of such a step was lost with its block."""

@@ -162,7 +162,8 @@ def failure_of_block(callback: Any, maker: str) -> Callable[[], bool] | None:
 
 
 def _has_failed(future: Any) -> bool:
-    return future is not None and (future.cancelled() or has_raised(future))
+    """A `gather` that its caller has cancelled has not."""
+    return future is not None and isinstance(future._exception, Exception)
 
 
 def is_made_by_shield(task: Any) -> bool:

@@ -94,8 +94,7 @@ def test_a_cancelled_gather_compensates_only_through_the_wrapper_of_a_tracer(pro
         until(lambda: cancelled)
         provider.release("slow")
         status, found = provider.end(handle)
-    assert status == ("paused" if is_kept else "completed")
-    assert ([it for it in found if it[0] == "book"], handle.id in UNDONE) == (listed, not is_kept)
+    assert (status, [it for it in found if it[0] == "book"], handle.id in UNDONE) == ("completed", listed, not is_kept)
 
 
 SCRIPT = """import sys, rekindle
