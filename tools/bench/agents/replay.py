@@ -70,8 +70,7 @@ def main() -> None:
     parser.add_argument("--turns", type=int, default=500)
     parser.add_argument("--case", choices=CASES, action="append", help="default: all")
     options = parser.parse_args()
-    # Release 0.8.0 needs the edition to follow the same rules.
-    app = rekindle.App("replay", edition=3)
+    app = rekindle.App("replay")
     workflow = app.workflow(talk)
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), app.serve() as client:
         print("argument          idempotent  first run ms  replay ms")

@@ -1,4 +1,4 @@
-"""The signature of edition 3, the codec and the watch for changes see the same state."""
+"""The signature, the codec and the watch for changes see the same state."""
 
 import contextlib
 import copy
