@@ -34,6 +34,7 @@ Path = str | os.PathLike[str]
 _CRASHES_PER_ITEM = 2
 # Without `max_dead_letters`, so many may wait for an operator's decision. They are part of each checkpoint.
 _MAX_UNDECIDED = 1000
+_STOP_SECONDS = 60
 _WRITE_BYTES = 256 << 10
 # Progress is published whenever it has grown by this fraction of the total or, without one, of itself.
 _PROGRESS_STEP = 0.01
@@ -177,6 +178,8 @@ class Map:
         """
         apply = self._apply_async if inspect.iscoroutinefunction(self.function) else self._apply
         options: dict[str, Any] = {"retry": retry, "timeout": self.timeout, flow.DECORATED: (self.limit, None)}
+        # Each process loads its own.
+        options[flow.VARIES] = ("model",)
         # A test's crash runs reuse outcomes by their keys, and so cannot follow a batch that is halved differently.
         if (run := current_run.get()) is not None and run.resources.mocks is None:
             options["unknown"] = _record_crash
@@ -253,14 +256,14 @@ class Map:
             error = state.result.dead_letters[0].error
             raise TerminalError(f"map `{self.name}`: all {state.done} items failed; item 0 failed with {error}")
         if state.result.dead_letters and self.max_dead_letters is None:
-            self._require_consent(state)
+            await self._require_consent(ctx, state)
         if path is not None:
             await _flush(ctx, state, path)
         if path is not None and state.draft:
             draft = state.draft, state.written_bytes, state.checksum
             await ctx.step("replace", output.replace, os.fspath(path), *draft, idempotent=True)
 
-    def _require_consent(self, state: _Writer) -> None:
+    async def _require_consent(self, ctx: Context, state: _Writer) -> None:
         """Pauses rather than fails, so that the work on the other items is kept."""
         run, dead_letters = current_run.get(), state.result.dead_letters
         assert run is not None
@@ -271,6 +274,8 @@ class Map:
             f"item {dead_letters[0].index} failed with {dead_letters[0].error}"
         )
         if run.start.get("stopping"):
+            # The cancellation arrives here, and not at the step that discards the draft.
+            await ctx.sleep(_STOP_SECONDS)
             raise TerminalError(problem)
         run.memos.dispute(consent)
         run.link.stop_replay(
