@@ -303,7 +303,7 @@ def test_options_that_need_a_keeper_are_refused_by_name(team: Team) -> None:
 
 
 def test_a_changed_session_moves_with_a_warning(team: Team, client: rekindle.Client) -> None:
-    source = ORDERS.replace("note, ctx.session", 'note, "VERSION"')
+    source = ORDERS.replace("note, ctx.session", 'note, "VERSION"').replace('App("NAME",', 'App("NAME", on_change="report",')
     old = team.version("v1", source)
     sessions = [client.start(team.app, "plain") for _ in range(2)]
     until(lambda: all(session.status().status == "waiting" for session in sessions))

@@ -14,7 +14,7 @@ METRIC = 'rekindle_app_orphaned_steps_total{app="orphans"}'
 WAITING = """
 import rekindle
 
-app = rekindle.App("levelled", {setting})
+app = rekindle.App("levelled", **{settings})
 
 @app.workflow
 async def wait(ctx):
@@ -79,9 +79,9 @@ def test_a_stop_lists_the_interrupted_effects(cluster, client, tmp_path, stop):
 
 @pytest.mark.slow
 def test_level_6_refuses_the_settings_and_the_session_files_of_level_7(cluster, tmp_path):
-    def app(setting=""):
+    def app(**settings):
         (tmp_path / "code").mkdir(exist_ok=True)
-        (file := tmp_path / "code" / "levelled.py").write_text(WAITING.format(setting=setting))
+        (file := tmp_path / "code" / "levelled.py").write_text(WAITING.format(settings={"on_orphan": "report", "commit": "sync"} | settings))
         return file
 
     def export(source, file):
@@ -98,6 +98,6 @@ def test_level_6_refuses_the_settings_and_the_session_files_of_level_7(cluster, 
         cluster.cli(*start, tmp_path / "6.json")
         cluster.cli(*start, tmp_path / "11.json")
         for name, value in [("on_orphan", "pause"), ("claim_timeout", "1s"), ("keep_checkpoints", 2)]:
-            assert f"`{name}` needs feature level 7" in held.run("deploy", "--check", app(f"{name}={value!r}")).stderr
-        held.deploy(app("on_orphan='report'"))
-    assert "at most one day" in cluster.run("deploy", app("claim_timeout='25h'")).stderr
+            assert f"`{name}` needs feature level 7" in held.run("deploy", "--check", app(**{name: value})).stderr
+        held.deploy(app())
+    assert "at most one day" in cluster.run("deploy", app(claim_timeout="25h")).stderr

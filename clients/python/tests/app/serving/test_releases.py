@@ -129,7 +129,7 @@ def test_concurrent_calls_keep_their_records_and_a_new_one_gets_its_own_key(shop
         with pytest.raises(rekindle.SessionPaused, match="does not return to question `end`"):
             shop.finish()
         assert shop.accept() == ["cy", "bob", "ann"]
-    assert (sorted(shop.charges()), shop.listed()) == (["ann", "bob", "cy"], [])
+    assert (sorted(shop.charges()), shop.listed()) == (["ann", "bob", "cy"], [("end", "changed")])
 
 
 @pytest.mark.parametrize("checkpoints", [False, True])

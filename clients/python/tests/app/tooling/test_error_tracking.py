@@ -61,16 +61,16 @@ def printed(dev, text):
     return until(lambda: [line for line in dev.errors if text in line], text)
 
 
-def test_each_failed_attempt_is_one_event_across_restarts_a_resume_a_crash_and_an_eviction(dev):
+def test_each_uncaught_failure_is_one_event_across_restarts_a_resume_a_crash_and_an_eviction(dev):
     handle = start(dev, "order")
     until(lambda: handle.status().status == "paused")
     handle.resume()
     until(lambda: (status := handle.status()).questions and status.status == "waiting")
     handle.send("go")
     assert handle.result(TIMEOUT) == 7
-    seen = [(int(it["tags"]["attempt"]), it["exception"]["values"][-1]["value"]) for it in events(dev, "order")]
-    assert seen == [(number, f"busy {number}") for number in range(1, 7)]
-    # Attempts 3 to 6 each end the workflow's function.
+    seen = [it["exception"]["values"][-1]["value"] for it in events(dev, "order")]
+    # Attempts 3 to 6 each end the workflow's function. The first two are only warnings.
+    assert seen == [f"busy {number}" for number in range(3, 7)]
     assert lines(dev, "order: ") == ["started", *["leaving"] * 4, "charged", "waiting", "leaving", "replaying=False"]
     assert "succeeded (attempt 7)" in dev.cli("session", "show", "order", "--steps").stdout
     assert len(printed(dev, "session `order`: step `charge` failed in attempt 6: ConnectionError: busy 6")) == 1

@@ -87,7 +87,7 @@ async def persistent(ctx: rekindle.Context, directory: str) -> int:
     return await ctx.step("again", len, "ok", limit="table")
 
 
-@app.workflow(abort_timeout="1s", deterministic=False)
+@app.workflow(abort_timeout="1s", deterministic=False, on_orphan="report")
 async def relapsing(ctx: rekindle.Context, directory: str) -> int:
     if (crashed := Path(directory, "crashed")).exists():
         return await ctx.step("hold", len, "ok", limit="table")

@@ -25,6 +25,7 @@ def charge(customer: str, amount: int) -> Receipt:
         return Receipt(amount)
 
 
+@rekindle.step(varies=["crashes"], unknown=lambda _: "found")
 def book(crashes: bool) -> str:
     if crashes:
         os.kill(os.getpid(), signal.SIGKILL)
@@ -57,5 +58,5 @@ async def bank(ctx):
     receipt = await ctx.step("charge", charge, order["customer"], amount=5, idempotent=True, retry=retry)
     with tracer.start_as_current_span("audit"):
         pass
-    await ctx.step("book", book, ctx.incarnation == 1, unknown=lambda _: "found")
+    await book(ctx.incarnation == 1)
     await ctx.send("shop", "paid", receipt.amount)
