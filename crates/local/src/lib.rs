@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use rekindle_agent::{Agent, AgentConfig, CrashAt, Limits, LocalEvent, LogSink, RunningAgent};
+use rekindle_net::owner;
 use rekindle_net::secret::ClusterSecret;
-use rekindle_net::server::owner;
 use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::ids::{AgentId, NodeId};
 use tokio::sync::{mpsc, watch};

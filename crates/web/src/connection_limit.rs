@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use bytes::Bytes;
-use rekindle_net::server::owner;
+use rekindle_net::owner;
 use rekindle_net::transport::PrefixedStream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;

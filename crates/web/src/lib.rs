@@ -31,8 +31,8 @@ use axum::http::{HeaderName, HeaderValue, header};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use rekindle_net::owner::{self, OWNER_ONLY};
 use rekindle_net::secret::{ClusterSecret, Credential};
-use rekindle_net::server::owner::{self, OWNER_ONLY};
 use rekindle_os::extensions::knows_connection_owners;
 use rekindle_rpc::Client;
 

@@ -11,9 +11,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 
+use crate::owner::OWNER_ONLY;
 use crate::secret::{Credential, SECRET_HEADER, TOKEN_HEADER, mark_uncertified};
 use crate::server::incoming::ConnectionInfo;
-use crate::server::owner::OWNER_ONLY;
 
 /// A worker's connection begins with this byte, and neither HTTP nor TLS does.
 pub const FIRST_BYTE: u8 = 0;

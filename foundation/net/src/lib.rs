@@ -14,6 +14,7 @@ pub mod attachment;
 pub mod backoff;
 pub mod encryption;
 pub mod log_throttle;
+pub mod owner;
 pub mod pki;
 pub mod relaying;
 pub mod secret;

@@ -25,8 +25,8 @@ use self::keyring::{Keyring, MAX_SECRETS};
 pub use self::keyring::{read_all, replace_all};
 pub use self::token::Token;
 use crate::log_throttle::LogThrottle;
+use crate::owner::{OTHER_USER, OWNER_ONLY};
 use crate::relaying::{origin, set_origin};
-use crate::server::owner::{OTHER_USER, OWNER_ONLY};
 
 const SECRET_BYTES: usize = 32;
 /// The length of the text form: two hex digits per byte.

@@ -8,7 +8,6 @@
 
 pub mod descriptors;
 pub mod incoming;
-pub mod owner;
 pub mod request_limits;
 pub mod slots;
 

@@ -11,9 +11,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use rekindle_net::owner::{OTHER_USER, OWNER_ONLY};
 use rekindle_net::relaying::origin;
 use rekindle_net::secret::{CallCredential, Guard, NO_CERTIFICATE, is_uncertified, same};
-use rekindle_net::server::owner::{OTHER_USER, OWNER_ONLY};
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;

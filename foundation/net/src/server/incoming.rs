@@ -24,10 +24,10 @@ use tokio::time::{Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use super::owner;
 use super::slots::{PeerKind, Slot, SlotHandle, SlotPool};
 use crate::backoff::Backoff;
 use crate::log_throttle::LogThrottle;
+use crate::owner;
 
 /// Length of the HTTP/2 connection preface (`PRI * HTTP/2.0` and so on).
 const PREFACE_BYTES: usize = 24;

@@ -5,44 +5,12 @@
 use std::collections::BTreeMap;
 
 use rekindle_protocol::image::RoleId;
-use serde::{Deserialize, Serialize};
 
-use super::Doubt;
+use super::{Doubt, Guard, KeyOffer, OfferState};
 use crate::apps::model::{Call, Effects, Rollbacks};
 
 /// Ends the execution of a step that has passed its key on. A compensation only adds `+`, so the two never meet.
 const TAKEN_SUFFIX: &str = "+.";
-
-/// The terms on which an equal call continues a step in doubt.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyOffer {
-    pub state: OfferState,
-    pub guard: Guard,
-    /// The worker's digest of a call whose signature is incomplete.
-    pub identity: Option<u64>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OfferState {
-    /// The step itself may make another attempt.
-    Held,
-    Open,
-    /// The session is paused for a call that may be equal. Resuming it withdraws the offer.
-    Disputed,
-    Taken,
-}
-
-/// What keeps another run of a step from repeating its effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Guard {
-    /// Its code has read the idempotency key.
-    Key,
-    Lookup,
-    /// It is declared idempotent, and has not read the key.
-    Idempotence,
-    /// A crash has hidden whether it reads the key, so it stays listed.
-    Unknown,
-}
 
 impl Call {
     /// Whether a later call has taken its idempotency key, and stands for whatever it has done.
