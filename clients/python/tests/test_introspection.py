@@ -12,7 +12,7 @@ MANUAL = Path(__file__).parents[3] / "docs/reference/python-sdk.md"
 ALLOWED = {
     "syntax trees": "codecs/functions roles worker/released/hash_order worker/replay/checkpoints/loops "
     "worker/replay/checkpoints/outlines lint/calls lint/expressions lint/frames lint/loops lint/operators "
-    "lint/patterns lint/sources lint/statements worker/replay/sources/sharing worker/values/assignments",
+    "lint/patterns lint/sources lint/statements worker/replay/sources/sharing worker/values/assignments worker/values/usage",
     "frames": "app serving/roles source_files workflows worker/diagnostics/debugger worker/diagnostics/watchdog "
     "worker/steps/timer_markers worker/replay/places worker/replay/primitives worker/transport/introspection "
     "worker/replay/sources/callers worker/replay/sources/sharing",

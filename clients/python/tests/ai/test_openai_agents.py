@@ -70,7 +70,7 @@ def test_a_replay_changes_the_same_objects_as_a_tool_that_failed(model, sessions
         ctx.context.trip.seat = "3A"
         ctx.context.stops = [*ctx.context.stops, "Lisbon"]
         ctx.context.failures += 1
-        raise ConnectionError("sold out")
+        raise LookupError("sold out")
 
     model.script = calling(("pick", {}))
 
@@ -153,7 +153,7 @@ def test_a_tool_is_retried_only_if_the_user_says_so(model):
     def flaky() -> str:
         attempts.append(rekindle.step_attempt())
         if rekindle.step_attempt() < 3:
-            raise ConnectionError("down")
+            raise ConnectionRefusedError("down")
         return "up"
 
     agent, model.script = Agent("assistant", model="mock", tools=[flaky]), calling(("flaky", {}))

@@ -123,7 +123,7 @@ def library(tmp_path, **modules):
 def test_a_forked_worker_has_everything_that_a_cold_one_has(cluster, tmp_path):
     deploy(cluster, tmp_path, "twin", "--env", "REKINDLE_FORK=0")
     cold = run(cluster, "twin.look")
-    deploy(cluster, tmp_path, "twin")
+    deploy(cluster, tmp_path, "twin", "--env", "REKINDLE_FORK=1")
     first, second = run(cluster, "twin.look"), run(cluster, "twin.look")
     assert [it["is_forked"] for it in (cold, first, second)] == [False, True, True]
     assert first["same"] == cold["same"]

@@ -121,15 +121,23 @@ def test_a_uuid_from_before_the_line_is_listed_if_it_returns_with_other_argument
     assert effects(tmp_path) == {"linger": 2, "release": 1}
 
 
-@pytest.mark.parametrize("first", ["release", "end"])
-def test_a_call_that_shares_its_uuid_with_a_late_success_is_listed(start, tmp_path, first):
+def test_a_call_that_shares_its_uuid_with_a_compensated_late_success_is_listed(start, tmp_path):
     handle = start("insisting")
     until(lambda: (tmp_path / "lingering").exists() and handle.status().questions)
-    causes = {"release": (tmp_path / "finish").touch, "end": lambda: handle.send("go")}
-    for effect in (first, *causes.keys() - {first}):
-        causes[effect]()
-        until(lambda effect=effect: effects(tmp_path)[effect])
+    (tmp_path / "finish").touch()
+    until(lambda: effects(tmp_path)["release"])
+    handle.send("go")
     assert listed(handle) == [("linger", "compensated")]
+
+
+def test_a_late_success_stays_once_an_equal_call_has_confirmed_it(start, tmp_path):
+    handle = start("insisting")
+    until(lambda: (tmp_path / "lingering").exists() and handle.status().questions)
+    handle.send("go")
+    until(lambda: effects(tmp_path)["end"])
+    (tmp_path / "finish").touch()
+    assert listed(handle) == []
+    assert effects(tmp_path)["release"] == 0
 
 
 @pytest.mark.parametrize(("times_out", "fate"), [(False, "unsettled"), (True, "uncompensated")])

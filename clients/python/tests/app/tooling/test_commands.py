@@ -49,6 +49,8 @@ def test_describe_prints_only_the_manifest(command, tmp_path):
         "keep_ms": 60_000,
         "evict_after_ms": 0,
         "max_concurrent": 3,
+        "commit": "pipelined",
+        "on_orphan": "pause",
         "roles": {"a": {"processes": 2, "hosting": "process"}, "b": {"external": True}},
         "schedules": [
             {

@@ -54,7 +54,8 @@ def test_a_replay_refuses_the_message_that_release_0_6_has_refused(cluster, monk
 
     with app.serve(endpoints=cluster.endpoints) as client:
         with monkeypatch.context() as release:
-            release.setattr(annotated, "convert", annotated.convert_without_whole_floats)
+            convert = annotated.convert_without_whole_floats
+            release.setattr(annotated, "convert_payload", lambda value, annotation, _, body: convert(value, annotation, body))
             handle = client.start(app)
             handle.signal("user", "order", 3.0)
             until(lambda: seen and (info := handle.status()).status == "waiting" and "end" in str(info.questions))
