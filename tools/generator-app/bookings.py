@@ -6,11 +6,12 @@ import sqlite3
 
 from world import Op, World
 
-from rekindle import Context
+from rekindle import Context, connection_state
 
 _TENANT = 7
 
 
+@connection_state("_tenant", "_token", "_selected")
 class Books:
     """Selects the tenant on its connection, unless its attribute says that it has done so."""
 

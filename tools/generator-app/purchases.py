@@ -47,26 +47,29 @@ async def purchase(ctx: Context, world: World, op: Op) -> int:
     """Returns the shipped amount."""
     id, shipped = op["id"], 0
     order = Order(world, id)
+    # Only a compensation whose values change has to declare which it wants. The others test the default.
+    is_stale = op["shipped"] and op["holder"] not in ("default", "result")
+    step = partial(ctx.step, compensate_with="recorded" if is_stale else None)
     match op["holder"]:
         case "argument":
-            await ctx.step("charge", _charge, order, compensate=_refund)
+            await step("charge", _charge, order, compensate=_refund)
         case "keyword":
-            await ctx.step("charge", _charge, order=order, compensate=_refund)
+            await step("charge", _charge, order=order, compensate=_refund)
         case "partial":
-            await ctx.step("charge", order.charge, compensate=partial(_refund, order=order))
+            await step("charge", order.charge, compensate=partial(_refund, order=order))
         case "closure":
-            await ctx.step("closure", order.charge, compensate=lambda: order.refund())
+            await step("closure", order.charge, compensate=lambda: order.refund())
         case "variable":
-            await ctx.step("variable", order.charge, compensate=lambda: Order(world, id, shipped).refund())
+            await step("variable", order.charge, compensate=lambda: Order(world, id, shipped).refund())
         case "receiver":
-            await ctx.step("charge", order.charge, compensate=order.refund)
+            await step("charge", order.charge, compensate=order.refund)
         case "loop":
             for part in (0, op["shipped"]):
-                await ctx.step("loop", order.charge, compensate=lambda: Order(world, id, part).refund())  # noqa: B023
+                await step("loop", order.charge, compensate=lambda: Order(world, id, part).refund())  # noqa: B023
         case "default":
             for part in (0, op["shipped"]):
-                await ctx.step("default", order.charge, compensate=lambda _, part=part: Order(world, id, part).refund())
+                await step("default", order.charge, compensate=lambda _, part=part: Order(world, id, part).refund())
         case "result":
-            order = await ctx.step("charge", order.charge, compensate=Order.refund)
+            order = await step("charge", order.charge, compensate=Order.refund)
     order.shipped = shipped = await ctx.step("ship", _ship, world, id, op["shipped"], idempotent=True)
     return shipped

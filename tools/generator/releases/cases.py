@@ -111,4 +111,7 @@ class _Rewriter(Dice):
             step.crash, step.errors, step.lookup_errors = None, 0, 0
         elif step.crash or step.timeout:
             step.crash = "lost request" if step.crash == "before" or step.timeout == "hang" else "lost reply"
+            if step.recovery == "lookup":
+                # The retry of release 0.8.0 skips the lookup after such a loss, and repeats the effect.
+                step.recovery = "none"
         step.timeout = None

@@ -11,7 +11,7 @@ from .. import programs
 from .cases import Case
 from .outcomes import Outcome
 
-_FORMAT = 2
+_FORMAT = 3
 """Increase it if the interpreters or `observe` make another outcome of the same program."""
 
 

@@ -76,7 +76,7 @@ def test_a_stored_program_equals_the_generated_one():
         assert programs.parse(json.loads(json.dumps(asdict(program)))) == program
 
 
-@pytest.mark.parametrize("content", [b"text", *map(lzma.compress, (b"[]", b'{"format": 0}', b'{"format": 2}'))], ids=range(4))
+@pytest.mark.parametrize("content", [b"text", *map(lzma.compress, (b"[]", b'{"format": 0}', b'{"format": 3}'))], ids=range(4))
 def test_an_unusable_recording_is_refused(content, tmp_path, capsys):
     (tmp_path / "file").write_bytes(content)
     with pytest.raises(SystemExit):
