@@ -15,6 +15,7 @@ import pytest
 import requests
 
 import rekindle
+from rekindle import testing
 from rekindle.worker.steps.misses import cause_of
 
 PATIENT = 60
@@ -118,3 +119,31 @@ def chained(error, cause=None, context=None, is_suppressed=False):
 )
 def test_the_whole_chain_of_causes_counts(error, cause):
     assert cause_of(error) == cause
+
+
+@pytest.mark.parametrize(("arrives", "events"), [(True, ["call", "charge", "lookup"]), (False, ["call", "lookup", "call", "charge"])])
+def test_the_retry_after_a_lost_connection_begins_with_the_lookup(arrives: bool, events: list[str]) -> None:
+    async def main(ctx: rekindle.Context) -> str:
+        return await ctx.step("charge", charge, arrives, unknown=find_charge, retry=rekindle.Retry(attempts=3))
+
+    LEDGER.clear()
+    assert testing.run(rekindle.App("lost").workflow(main)) == "receipt"
+    assert events == LEDGER
+
+
+LEDGER: list[str] = []
+
+
+def charge(arrives: bool) -> str:
+    is_first = not LEDGER
+    LEDGER.extend(["call", "charge"] if arrives or not is_first else ["call"])
+    if is_first:
+        raise ConnectionResetError
+    return "receipt"
+
+
+def find_charge(_: bool) -> str:
+    LEDGER.append("lookup")
+    if "charge" not in LEDGER:
+        raise rekindle.NotExecuted
+    return "receipt"
