@@ -13,7 +13,7 @@ from typing import Any
 import rekindle
 from rekindle.client.rollbacks import AffectedStep
 
-from . import model
+from . import model, untaken
 from .history import History, Violation, note, read_events
 from .kills import Killer
 from .programs import Child, Op, Program, walk
@@ -135,7 +135,7 @@ class Run:
             return False
         note(self._path, "resume", reason, session=handle.id)
         with contextlib.suppress(rekindle.NotPaused, rekindle.SessionEnded):
-            await handle.resume()
+            await handle.resume(keep=sorted(untaken.named_in(reason)))
         return True
 
     async def _resume_children(self) -> None:

@@ -10,6 +10,7 @@ import re
 from itertools import permutations
 from typing import Any
 
+from . import untaken
 from .history import Event, History, Session, Violation
 from .programs import Checkpoint, Child, Op, Program, Round, Step, Tasks, walk
 from .retractions import Retractions
@@ -78,6 +79,9 @@ class _Checker:
     def _explains(self, pause: str) -> bool:
         if "exited or lost its connection" in pause and self._session.history.attached_deaths > _SUSPECT_DEATHS:
             return True
+        if names := untaken.named_in(pause):
+            races = [op for op in walk(self._program.ops) if op.kind == "race"]
+            return names <= {op.name for op in walk(races) if isinstance(op, Step) and op.compensate}
         has_failed = any(self._session.failures(role) > _MAX_RESTARTS for role in ("main", "helper"))
         cause = pause.partition("\nhint: ")[0]
         return has_failed and "replay" not in cause and "rolled back" not in cause
@@ -242,6 +246,9 @@ class _Rollbacks(_Checker):
             is_named = re.search(rf"rolled back across step `{step.name}\b", pause)
             if is_named and self._session.of("begin", step.id) and (step.recovery != "idempotent" or step.compensate):
                 return True
+        if "rolled back across child" in pause:
+            # Only a child that has run with an earlier input can be left over.
+            return any(self._children(op) for op in walk(self._program.ops) if isinstance(op, Child))
         return super()._explains(pause)
 
     def _may_differ(self, first: Event, second: Event) -> bool:
