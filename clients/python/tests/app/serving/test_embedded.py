@@ -251,7 +251,7 @@ def test_a_replay_with_another_hash_order_stops_before_any_step(project):
     first.wait()
     project.release("last")
     _, errors = finish(project.python(PYTHONHASHSEED="2"), status=1)
-    assert "SessionPaused" in errors and "PYTHONHASHSEED" in errors
+    assert "SessionPaused" in errors and "iterate over a set with `sorted(...)`" in errors
     assert len(project.effects()) == 2
 
 
