@@ -61,7 +61,8 @@ class Executions:
             if self._session.is_stopped or is_failed or (self._in_lost_round and not self._values):
                 self._require_undone(receipt)
             elif self._undone(receipt):
-                is_late = bool(step.timeout) and not self._was_seen(receipt)
+                # A step without any value was abandoned by a race.
+                is_late = (bool(step.timeout) or not self._values) and not self._was_seen(receipt)
                 self._require(is_late or self._lost_its_new_key(receipt), "undo", "was undone, but nothing failed")
 
     def check_repeated(self, surviving: str | None) -> None:
