@@ -1,48 +1,17 @@
 //! Lets a role retry a step that has ended in doubt, for example with a loop around a timeout: the equal call runs under the step's
 //! idempotency key, and its outcome stands for both.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::rollback::Rollbacks;
 use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Doubt, Guard, KeyOffer, OfferState};
 use rekindle_statemachine::printable::shell_word;
 use rekindle_wire::outcomes::{Cause, Miss};
 
-use super::repairs::{Similarity, similarity};
 use super::rules::{Likeness, Request, Ruling};
 use crate::interactions::CallLog;
 use crate::interactions::instance::{Interest, Step};
 use crate::interactions::ledger::describe;
 use crate::journal::{Env, Reporter};
-
-/// The keys of the steps that have had an offer, so that a new call need not search the journal.
-#[derive(Debug, Default)]
-pub(crate) struct Offers(BTreeMap<Similarity, BTreeSet<String>>);
-
-impl Offers {
-    pub(crate) fn of(state: &Rollbacks) -> Self {
-        let mut offers = Offers::default();
-        for (role, effects) in state.effects.pairs() {
-            effects.doubted().for_each(|(key, call)| offers.note(*role, key, call));
-        }
-        offers
-    }
-
-    pub(crate) fn note(&mut self, role: RoleId, key: &str, call: &Call) {
-        if call.offer.is_some() {
-            self.0.entry(similarity(role, call)).or_default().insert(key.to_owned());
-        }
-    }
-
-    /// Forgets the steps that are no longer in doubt.
-    pub(crate) fn prune(&mut self, state: &Rollbacks) {
-        if !self.0.is_empty() {
-            *self = Offers::of(state);
-        }
-    }
-}
 
 /// Under one key, a provider answers another request with the first one's result. So unlike in a replay, every value counts.
 fn compare((own, own_identity): (&Call, Option<u64>), (its, its_identity): (&Call, Option<u64>)) -> Likeness {
@@ -120,9 +89,9 @@ impl CallLog {
         reporter: &mut Reporter,
     ) -> bool {
         let role = request.role;
-        let effects = self.state.effects_of(role).filter(|_| !self.offers.0.is_empty() && request.call.is_effect());
+        let effects = self.state.effects_of(role).filter(|_| request.call.is_effect());
         let Some(effects) = effects else { return true };
-        let keys = self.offers.0.get(&similarity(role, &request.call)).into_iter().flatten();
+        let keys = self.offers.similar_to(role, &request.call).into_iter().flatten();
         let offered = keys.filter_map(|key| effects.offered(key).map(|(call, offer)| (key, call, offer)));
         let (mut equal, mut unverified) = (Vec::new(), Vec::new());
         for (key, call, offer) in offered {

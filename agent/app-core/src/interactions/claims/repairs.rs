@@ -16,6 +16,7 @@ use rekindle_statemachine::apps::rollback::signature::Signature;
 use super::rules::{Contests, Likeness, Request, Ruling, Turn};
 use crate::interactions::CallLog;
 use crate::interactions::ledger::index::{ByRole, Ranked, rank};
+use crate::interactions::ledger::similarity::{Similarity, similarity};
 use crate::journal::{Env, Reporter};
 
 /// The leftovers of a repair that may still be claimed.
@@ -54,17 +55,6 @@ impl Claimable {
             change(self.by_message.entry(*sender).or_default(), (*number, id.clone()));
         }
     }
-}
-
-/// Equal calls have the same value.
-pub(crate) type Similarity = (RoleId, Kind, String, u64);
-
-pub(crate) fn similarity(role: RoleId, call: &Call) -> Similarity {
-    let signature = call.signature.as_deref().filter(|_| call.kind() == Kind::Step);
-    let values =
-        signature.map(|it| it.arguments.iter().filter(|it| !it.2).fold(0_u64, |sum, it| sum.wrapping_add(it.1)));
-    let name = if call.is_child() { String::new() } else { call.name.clone() };
-    (role, call.kind(), name, values.or(call.arguments).unwrap_or(0))
 }
 
 /// Whether the ledger has a digest of everything that a call passes. The repaired value may be in any argument, also in one that a replay

@@ -16,7 +16,7 @@ use rekindle_statemachine::apps::rollback::{Change, Rollbacks};
 use rekindle_statemachine::ids::EntryTime;
 
 use super::index::Index;
-use crate::interactions::claims::offers::Offers;
+use super::similarity::Offers;
 use crate::interactions::claims::rules::Item;
 use crate::journal::{Env, Reporter, Track};
 

@@ -4,4 +4,5 @@ pub(crate) mod admission;
 pub(crate) mod call_log;
 pub(crate) mod describe;
 pub(crate) mod index;
+pub(crate) mod similarity;
 pub(crate) mod uuids;
