@@ -38,7 +38,7 @@ async def order(ctx, kind):
         return await ctx.call(order, "signal")
     if kind == "sleep":
         await ctx.sleep(3600)
-    await ctx.publish(VERSION if kind == "changed" else "waiting")
+    await ctx.publish("1" if kind == "changed" else "waiting")
     await ctx.signal("pay", Payment, timeout=3600)
     return VERSION
 """
@@ -98,6 +98,7 @@ def test_only_a_session_whose_wait_has_changed_is_woken(cluster, client, tmp_pat
     count = len(kinds) + 1
     until_all_wait(client, count)
     (child,) = {it.id for it in client.list()} - set(kinds)
+    (tmp_path / "app.py").write_text(APP.replace('publish("1"', 'publish("2"'))
     attach(cluster, "shop", "2")
     entries = cluster.metrics(1)["rekindle_applied_index"]
     cluster.stop("shop1")
