@@ -30,11 +30,13 @@ ENDS = {
     "lock:reset lock:reset": ("lock lock", ""),
     "lock:reset lock:reset fail": ("lock lock undo-lock", ""),
     "lock:reset,raise lock:reset,raise fail": ("lock lock lock undo-lock", ""),
-    "debit:reset,reset save debit:reset,reset save debit:reset,reset": ("debit debit debit", ""),
     "post:hang post:hang": ("post post", ""),
     "plain:reset plain:reset": ("plain plain", ""),
     "order:reset order:reset fail": ("order find undo-order", ""),
 }
+# In a role of an earlier edition, a checkpoint lists an irreversible step in doubt and ends the use of its key.
+if EDITION == 3:
+    ENDS["debit:reset,reset save debit:reset,reset save debit:reset,reset"] = ("debit debit debit", "")
 ROLLBACKS = {
     "hold:hang crash | debit": ("hold hold undo-hold debit", ""),
     "order:hang crash | debit": ("order find undo-order debit", ""),
