@@ -191,7 +191,7 @@ class Callback(Generic[T]):
         return None if verdict else f"returned {verdict!r}"
 
     def close(self) -> None:
-        """Makes the URL invalid for good."""
+        """Invalidates the URL permanently."""
         self._has_timed_out = False
         self._close(tells_agent=True)
 

@@ -75,7 +75,7 @@ export interface Callback<T = unknown> {
   /** Returns the body of the POST. After a timeout, the URL is invalid until the next wait. */
   wait(options: WaitOptions & Timed): Promise<T | undefined>;
   wait(options?: WaitOptions): Promise<T>;
-  /** Makes the URL invalid for good. */
+  /** Invalidates the URL permanently. */
   close(): void;
 }
 
