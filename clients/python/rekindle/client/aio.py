@@ -1,11 +1,12 @@
-"""The asyncio client."""
+"""The asyncio client. `sync` shares its methods, so they await nothing but `self._call`."""
 
 from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import AsyncGenerator, Generator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from datetime import datetime
+from types import ModuleType
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 import grpc
@@ -50,8 +51,56 @@ class Items(Generic[T]):
         return [item async for item in self._items]
 
 
-class AsyncClient:
-    """`Client` for asyncio, with the same arguments and methods. Use it in one event loop."""
+async def _call(attempts: Attempts, method: str, request: Any) -> Any:
+    while True:
+        try:
+            if batching.fits(method, request):
+                with attempts.next("Batch") as (batcher, options):
+                    if (reply := await batcher.call(method, request, **options)) is not None:
+                        attempts.router.prefer_leader(batcher.initial_metadata())
+                        return reply
+                attempts.ended()
+            with attempts.next(method, request) as (call, options):
+                pending = call(request, **options)
+                reply = await pending
+            attempts.router.prefer_leader(tuple(await pending.initial_metadata()))
+            return reply
+        except grpc.RpcError as failure:
+            await asyncio.sleep(attempts.failed(failure))
+
+
+async def _pages(router: Router, request: pb.AppListRequest) -> AsyncGenerator[SessionInfo, None]:
+    while True:
+        page = await _call(Attempts(router), "List", request)
+        for session in messages.listed(request, page):
+            yield session
+        if not page.next_page_token:
+            return
+        request.page_token = page.next_page_token
+
+
+async def _follow(router: Router, feed: feeds.Feed[T]) -> AsyncGenerator[T, None]:
+    attempts = Attempts(router, waits=True)
+    while True:
+        try:
+            with attempts.next(feed.method) as (call, options):
+                replies = call(feed.request, **options)
+                try:
+                    async for reply in replies:
+                        for item in feed.read(reply):
+                            yield item
+                        attempts.progressed()
+                    return
+                finally:
+                    replies.cancel()
+        except grpc.RpcError as failure:
+            await asyncio.sleep(attempts.failed(failure))
+
+
+class _BaseClient:
+    _api: ModuleType
+    _run_registration = ""
+    """Pins the sessions that it starts to a call of `App.run`."""
 
     def __init__(
         self,
@@ -65,7 +114,32 @@ class AsyncClient:
         tls_ca: File | None = None,
     ) -> None:
         resolved = settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir, tls_ca)
-        self._router = Router(resolved, grpc.aio)
+        self._router = Router(resolved, self._api)
+
+
+class _BaseHandle(Generic[Result]):
+    _call: Callable[[Attempts, str, Any], Awaitable[Any]]
+    _frames = 1
+    """The stack frames that a method takes."""
+
+    def __init__(self, router: Router, id: str, annotation: Any, created: bool) -> None:
+        self._router = router
+        self._annotation = annotation
+        self.id = id
+        self.created = created
+
+    async def _control(self, action: str, reason: str = "") -> None:
+        await self._call(Attempts(self._router), "Control", messages.control(self.id, action, reason))
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.id!r})"
+
+
+class AsyncClient(_BaseClient):
+    """`Client` for asyncio, with the same arguments and methods. Use it in one event loop."""
+
+    _api = grpc.aio
+    _call = staticmethod(_call)
 
     @overload
     async def start(
@@ -121,21 +195,22 @@ class AsyncClient:
             QueueFull: Too many sessions are queued; see `retry_after`.
         """
         request = messages.start(app, input, id, sizes, timeout, delay, labels, signal, reuse, key, priority, debounce)
+        request.run_registration = self._run_registration
         annotation = messages.result_type(app)
         try:
-            reply = await _call(Attempts(self._router), "Start", request)
+            reply = await self._call(Attempts(self._router), "Start", request)
         except InputMismatch as error:
-            error.session = AsyncHandle(self._router, request.id, annotation, False)
+            error.session = self._handle(self._router, request.id, annotation, False)
             get = pb.AppGetRequest(id=request.id)
-            if not (inputs.varies(input) and inputs.decodes_to(await _call(Attempts(self._router), "Get", get), input)):
+            if not (inputs.varies(input) and inputs.decodes_to(await self._call(Attempts(self._router), "Get", get), input)):
                 raise
             request.reuse_existing = True
-            reply = await _call(Attempts(self._router), "Start", request)
-        return AsyncHandle(self._router, reply.debounced_id or request.id, annotation, reply.created)
+            reply = await self._call(Attempts(self._router), "Start", request)
+        return self._handle(self._router, reply.debounced_id or request.id, annotation, reply.created)
 
     def session(self, id: object, app: App | Workflow | None = None) -> AsyncHandle:
         """Returns the handle of a session without contacting the cluster. `app` decodes the result."""
-        return AsyncHandle(self._router, str(id), messages.result_type(app), False)
+        return self._handle(self._router, str(id), messages.result_type(app), False)
 
     def list(
         self,
@@ -156,12 +231,20 @@ class AsyncClient:
         with unresolved orphaned steps. `ended_since` and `ended_until` limit the time of the end. Pages are fetched on demand.
         """
         request = messages.listing(app, status, labels, since, until, page_size, orphaned, ended_since, ended_until)
-        return Items(_pages(self._router, request))
+        return self._pages(self._router, request)
 
     async def close(self) -> None:
         """Closes the connections. Sessions continue."""
         for channel in self._router.close():
             await channel.close()
+
+    @staticmethod
+    def _pages(router: Router, request: pb.AppListRequest) -> Items[SessionInfo]:
+        return Items(_pages(router, request))
+
+    @staticmethod
+    def _handle(router: Router, id: str, annotation: Any, created: bool) -> AsyncHandle:
+        return AsyncHandle(router, id, annotation, created)
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -170,14 +253,10 @@ class AsyncClient:
         await self.close()
 
 
-class AsyncHandle(Generic[Result]):
+class AsyncHandle(_BaseHandle[Result]):
     """`Handle` for asyncio, with the same attributes and methods."""
 
-    def __init__(self, router: Router, id: str, annotation: Any, created: bool) -> None:
-        self._router = router
-        self._annotation = annotation
-        self.id = id
-        self.created = created
+    _call = staticmethod(_call)
 
     @overload
     async def result(self, timeout: Duration | None = None, *, type: None = None, or_paused: bool = False) -> Result: ...
@@ -196,17 +275,18 @@ class AsyncHandle(Generic[Result]):
         """
         limit = None if timeout is None else seconds(timeout)
         if limit is not None and limit <= 0:
-            session = await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
+            session = await self._call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
             if not session.finished_ms and not (or_paused and session.status == pb.APP_STATUS_PAUSED):
                 raise Timeout(f"session `{self.id}` has not finished")
         else:
             request = pb.AppWaitRequest(id=self.id, or_paused=or_paused)
-            session = await _call(Attempts(self._router, waits=True, timeout=limit), "Wait", request)
+            session = await self._call(Attempts(self._router, waits=True, timeout=limit), "Wait", request)
+        rollbacks.warn_of_orphans(session, self._frames)
         return messages.result(session, self._annotation if type is None else type)
 
     async def status(self) -> SessionInfo:
         """Returns the session's state, with its steps, recoveries and open questions."""
-        return messages.session_info(await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id)))
+        return messages.session_info(await self._call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id)))
 
     async def signal(
         self,
@@ -230,9 +310,9 @@ class AsyncHandle(Generic[Result]):
         with messages.suggesting_send():
             request = messages.signal(self.id, role, label, payload, question)
             if idempotency_key is not None:
-                session = await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
+                session = await self._call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
                 request.request_id = messages.keyed_request_id(request, session, idempotency_key)
-            await _call(Attempts(self._router), "Signal", request)
+            await self._call(Attempts(self._router), "Signal", request)
 
     async def send(
         self,
@@ -258,7 +338,7 @@ class AsyncHandle(Generic[Result]):
             SessionEnded: The session has finished.
         """
         request = messages.send(self.id, name, payload, question, role, idempotency_key)
-        await _call(Attempts(self._router), "Send", request)
+        await self._call(Attempts(self._router), "Send", request)
 
     @overload
     async def request(self, name: str, payload: Any = None, *, type: type[T], **options: Unpack[RequestOptions]) -> T: ...
@@ -287,7 +367,7 @@ class AsyncHandle(Generic[Result]):
         request = messages.send(self.id, name, payload, None, role, key)
         attempts = Attempts(self._router, waits=True, timeout=None if timeout is None else seconds(timeout))
         try:
-            return messages.value(await _call(attempts, "Ask", request), type)
+            return messages.value(await self._call(attempts, "Ask", request), type)
         except Timeout:
             raise messages.no_reply(request) from None
 
@@ -301,7 +381,7 @@ class AsyncHandle(Generic[Result]):
 
         If the session is busy and has published nothing yet, waits up to `wait` for its first value.
         """
-        reply = await _call(Attempts(self._router, waits=True, is_brief=True), "Query", messages.query(self.id, role, wait))
+        reply = await self._call(Attempts(self._router, waits=True, is_brief=True), "Query", messages.query(self.id, role, wait))
         return messages.value(reply.value, type)
 
     @overload
@@ -312,15 +392,15 @@ class AsyncHandle(Generic[Result]):
         """Yields a role's outputs, skipping the first `after`, until the session has finished; without `follow`, those
         so far.
         """
-        return Items(_follow(self._router, feeds.Outputs(self.id, role, type, follow, after)))
+        return self._follow(self._router, feeds.Outputs(self.id, role, type, follow, after))
 
     def stream(self, role: str | None = None, *, type: Any = None) -> Items[StreamEvent]:
         """Yields the provisional output of a role, or of all roles, and its retractions until the session has finished."""
-        return Items(_follow(self._router, feeds.Stream(self.id, role, type)))
+        return self._follow(self._router, feeds.Stream(self.id, role, type))
 
     def logs(self, *, follow: bool = False) -> Items[LogLine]:
         """Yields the session's log; with `follow`, until the session has finished."""
-        return Items(_follow(self._router, feeds.Logs(self.id, follow)))
+        return self._follow(self._router, feeds.Logs(self.id, follow))
 
     async def cancel(self, reason: str = "") -> None:
         """Raises `asyncio.CancelledError` in every role and then runs the compensations. Does not wait for them."""
@@ -360,7 +440,7 @@ class AsyncHandle(Generic[Result]):
         calls = [undone] if isinstance(undone, str) else list(undone)
         request = messages.control(self.id, "RESUME", rollback=rollback, accept_changes=accept_changes, undone=calls)
         repairs.add_choices(request, confirm, keep, ask_again)
-        await _call(Attempts(self._router, waits=accept_changes), "Control", request)
+        await self._call(Attempts(self._router, waits=accept_changes), "Control", request)
 
     async def repair(
         self,
@@ -399,7 +479,7 @@ class AsyncHandle(Generic[Result]):
         options = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
         repairs.add_repair(options, force, result, confirm, undone)
         request = repairs.repair(options, reason, keep, ask_again, new_uuids)
-        reply = await _call(Attempts(self._router, waits=True), "Repair", request)
+        reply = await self._call(Attempts(self._router, waits=True), "Repair", request)
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)
 
@@ -408,7 +488,7 @@ class AsyncHandle(Generic[Result]):
 
         The session may have finished. `reason` says what you have done about them.
         """
-        reply = await _call(Attempts(self._router), "Resolve", repairs.resolution(self.id, step, reason))
+        reply = await self._call(Attempts(self._router), "Resolve", repairs.resolution(self.id, step, reason))
         return list(map(rollbacks.step, reply.steps))
 
     async def rewind(
@@ -448,7 +528,7 @@ class AsyncHandle(Generic[Result]):
         request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
         repairs.add_repair(request, force, result, confirm, undone)
         repairs.add_answers(request, keep, ask_again)
-        reply = await _call(Attempts(self._router, waits=upgrade or result is not ...), "Rewind", request)
+        reply = await self._call(Attempts(self._router, waits=upgrade or result is not ...), "Rewind", request)
         rollbacks.warn_of_trial(self.id, reply)
         return rollbacks.rollback(reply.plan)
 
@@ -457,10 +537,10 @@ class AsyncHandle(Generic[Result]):
     ) -> AsyncHandle:
         """Like `rewind`, in a new session with this id. This session is unchanged, and may have finished."""
         id = str(uuid.uuid4()) if id is None else id
-        reply = await _call(
+        reply = await self._call(
             Attempts(self._router), "Rewind", rollbacks.request(self.id, id, role, step, upgrade, False)
         )
-        return AsyncHandle(self._router, id, self._annotation, reply.created)
+        return type(self)(self._router, id, self._annotation, reply.created)
 
     async def upgrade(self, *, force: bool = False) -> None:
         """Moves the session to the latest revision. A running one moves at the head of its next loop.
@@ -472,69 +552,21 @@ class AsyncHandle(Generic[Result]):
             ClientError: With the code `INCOMPATIBLE` if that replay differs.
         """
         request = messages.control(self.id, "UPGRADE", force=force)
-        reply = await _call(Attempts(self._router, waits=True), "Control", request)
+        reply = await self._call(Attempts(self._router, waits=True), "Control", request)
         rollbacks.warn_of_trial(self.id, reply)
 
     async def resize(self, sizes: Mapping[str, int] | None = None, /, **more: int) -> None:
         """Changes the sizes of role families, as in `resize(trainer=12)`, at the head of the session's next loop."""
-        await _call(Attempts(self._router), "Control", messages.resize(self.id, sizes, more))
+        await self._call(Attempts(self._router), "Control", messages.resize(self.id, sizes, more))
 
     async def delete(self) -> None:
         """Removes a finished session from the history, which frees its id."""
         await self._control("DELETE")
 
-    async def _control(self, action: str, reason: str = "") -> None:
-        await _call(Attempts(self._router), "Control", messages.control(self.id, action, reason))
+    @staticmethod
+    def _follow(router: Router, feed: feeds.Feed[T]) -> Items[T]:
+        return Items(_follow(router, feed))
 
     def __await__(self) -> Generator[Any, None, AsyncHandle]:
         """Allows `await client.session(id)`, like the client's other methods."""
         return asyncio.sleep(0, self).__await__()
-
-    def __repr__(self) -> str:
-        return f"AsyncHandle({self.id!r})"
-
-
-async def _call(attempts: Attempts, method: str, request: Any) -> Any:
-    while True:
-        try:
-            if batching.fits(method, request):
-                with attempts.next("Batch") as (batcher, options):
-                    if (reply := await batcher.call(method, request, **options)) is not None:
-                        attempts.router.prefer_leader(batcher.initial_metadata())
-                        return reply
-                attempts.ended()
-            with attempts.next(method, request) as (call, options):
-                pending = call(request, **options)
-                reply = await pending
-            attempts.router.prefer_leader(tuple(await pending.initial_metadata()))
-            return reply
-        except grpc.RpcError as failure:
-            await asyncio.sleep(attempts.failed(failure))
-
-
-async def _pages(router: Router, request: pb.AppListRequest) -> AsyncGenerator[SessionInfo, None]:
-    while True:
-        page = await _call(Attempts(router), "List", request)
-        for session in messages.listed(request, page):
-            yield session
-        if not page.next_page_token:
-            return
-        request.page_token = page.next_page_token
-
-
-async def _follow(router: Router, feed: feeds.Feed[T]) -> AsyncGenerator[T, None]:
-    attempts = Attempts(router, waits=True)
-    while True:
-        try:
-            with attempts.next(feed.method) as (call, options):
-                replies = call(feed.request, **options)
-                try:
-                    async for reply in replies:
-                        for item in feed.read(reply):
-                            yield item
-                        attempts.progressed()
-                    return
-                finally:
-                    replies.cancel()
-        except grpc.RpcError as failure:
-            await asyncio.sleep(attempts.failed(failure))

@@ -250,7 +250,6 @@ def result_type(app: App | Workflow | str | None) -> Any:
 
 def result(session: pb.AppSession, annotation: Any) -> Any:
     """Returns the result of a session, or raises the reason why it has none."""
-    rollbacks.warn_of_orphans(session)
     if session.status == pb.APP_STATUS_COMPLETED:
         return value(session.result, annotation)
     info = session_info(session)

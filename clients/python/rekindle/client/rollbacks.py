@@ -88,8 +88,8 @@ def request(
     )
 
 
-def warn_of_orphans(session: pb.AppSession) -> None:
-    """Names a session's orphaned steps in a warning, which points at the caller of `result`."""
+def warn_of_orphans(session: pb.AppSession, frames: int) -> None:
+    """Names a session's orphaned steps in a warning, which points at the caller of `result`, which takes `frames` stack frames."""
     if not (orphans := session.orphaned_steps):
         return
     shown = orphans[:_WARNED_ORPHANS]
@@ -104,7 +104,7 @@ def warn_of_orphans(session: pb.AppSession) -> None:
     text = "; and ".join(f"{heading}: {', '.join(calls)}" for heading, calls in groups.items() if calls)
     if len(orphans) > len(shown):
         text += f", and {len(orphans) - len(shown)} more in `status().orphaned_steps`"
-    warnings.warn(f"session `{session.id}` has {text}", OrphanedStepsWarning, stacklevel=4)
+    warnings.warn(f"session `{session.id}` has {text}", OrphanedStepsWarning, stacklevel=2 + frames)
 
 
 def warn_of_trial(id: str, reply: pb.AppControlReply | pb.AppRewindReply) -> None:

@@ -1,489 +1,29 @@
-"""The blocking client."""
+"""The blocking client. It runs the methods of the asyncio client over calls that block, so that they never suspend."""
 
 from __future__ import annotations
 
+import functools
+import inspect
 import time
-import uuid
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
+from collections.abc import Callable, Coroutine, Iterator
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, overload
 
 import grpc
 
 from ..app import App
-from ..durations import Duration, seconds
-from ..errors import InputMismatch, Timeout
+from ..durations import Duration
 from ..signatures import Input, MapFunction, RequestOptions, Result, StartOptions, WithInput, WithoutInput
-from ..workflows import Workflow
 from . import apps_pb2 as pb
-from . import feeds, inputs, messages, repairs, rollbacks, settings
-from .models import LogLine, Question, SessionInfo, Status, StatusName, StreamEvent
+from . import feeds, messages
+from .aio import AsyncClient, AsyncHandle, Items, _BaseClient, _BaseHandle
+from .models import SessionInfo
 from .routing import Attempts, Router
-from .settings import File
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 T = TypeVar("T")
-
-
-class Client:
-    """Starts and finds sessions. It is thread-safe, connects on first use, and retries across changes of leader.
-
-    Args:
-        endpoints: `host:port` of any nodes. Default: `REKINDLE_ENDPOINTS`, else this directory's running embedded
-            cluster, else 127.0.0.1:7101 to 7103.
-        timeout: How long a call tries to reach a leader. Default: `REKINDLE_TIMEOUT`, else 30 seconds.
-        token: An access token. Default: `REKINDLE_TOKEN`.
-        token_file: A file with a token. Default: `REKINDLE_TOKEN_FILE`.
-        secret_file: A file with the cluster's secret. Default: `REKINDLE_SECRET_FILE`.
-        tls_dir: A directory with `ca.pem`, `cert.pem` and `key.pem`. Default: `REKINDLE_TLS_DIR`.
-        tls_ca: The CA certificates, which are all that a worker token needs. Default: `REKINDLE_TLS_CA`.
-    """
-
-    def __init__(
-        self,
-        endpoints: str | Sequence[str] | None = None,
-        *,
-        timeout: Duration | None = None,
-        token: str | None = None,
-        token_file: File | None = None,
-        secret_file: File | None = None,
-        tls_dir: File | None = None,
-        tls_ca: File | None = None,
-    ) -> None:
-        resolved = settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir, tls_ca)
-        self._router = Router(resolved, grpc)
-        self._run_registration = ""
-        """Pins the sessions that it starts to a call of `App.run`."""
-
-    @overload
-    def start(
-        self, app: App | str | MapFunction[..., Any], input: Any = None, **options: Unpack[StartOptions]
-    ) -> Handle[Any]: ...
-    @overload
-    def start(
-        self, app: WithInput[Input, T], input: Input, **options: Unpack[StartOptions]
-    ) -> Handle[T]: ...
-    @overload
-    def start(
-        self, app: WithoutInput[T], input: None = None, **options: Unpack[StartOptions]
-    ) -> Handle[T]: ...
-    def start(
-        self,
-        app: App | Workflow | str,
-        input: Any = None,
-        *,
-        id: object = None,
-        sizes: Mapping[str, int] | None = None,
-        timeout: Duration | None = None,
-        delay: Duration | datetime | None = None,
-        labels: Mapping[str, object] | None = None,
-        signal: tuple[str, Any] | str | None = None,
-        reuse: Literal["finished", "existing"] | None = None,
-        key: object = None,
-        priority: int = 0,
-        debounce: Duration | None = None,
-    ) -> Handle:
-        """Starts a session, or returns the one that already has this id and input, running or finished.
-
-        Args:
-            app: A name such as "shop.etl", or the workflow's function or the `App`, whose return annotation then decodes
-                the result.
-            input: The session's input.
-            id: Up to 256 bytes. Default: a random UUID.
-            sizes: The sizes of role families. Default: each role's `count`.
-            timeout: Cancels the session if it has not finished in this time after the delay.
-            delay: The session starts after this duration, or at this aware `datetime`.
-            labels: For filtering in `list`.
-            signal: A pair `(name, payload)` for the new session, or for the unfinished one that has this id.
-            reuse: "finished" deletes a finished session that has this id, and starts a new one. "existing" returns the
-                session that has this id, whatever its input.
-            key: Sessions of one key and priority start in order, and keys take turns. Up to 256 bytes.
-            priority: Among waiting sessions, a higher one comes first.
-            debounce: The session waits until this time has passed without another debounced start with its key or id.
-                Such a start replaces the input and options, and returns the waiting session.
-
-        Raises:
-            UnknownApp: The app is not deployed, or has no such workflow.
-            InputMismatch: The session with this id has another input; see its `session`.
-            SessionEnded: There is a `signal`, and the session with this id has finished.
-            QueueFull: Too many sessions are queued; see `retry_after`.
-        """
-        request = messages.start(app, input, id, sizes, timeout, delay, labels, signal, reuse, key, priority, debounce)
-        request.run_registration = self._run_registration
-        annotation = messages.result_type(app)
-        try:
-            reply = _call(Attempts(self._router), "Start", request)
-        except InputMismatch as error:
-            error.session = Handle(self._router, request.id, annotation, False)
-            get = pb.AppGetRequest(id=request.id)
-            if not (inputs.varies(input) and inputs.decodes_to(_call(Attempts(self._router), "Get", get), input)):
-                raise
-            request.reuse_existing = True
-            reply = _call(Attempts(self._router), "Start", request)
-        return Handle(self._router, reply.debounced_id or request.id, annotation, reply.created)
-
-    def session(self, id: object, app: App | Workflow | None = None) -> Handle:
-        """Returns the handle of a session without contacting the cluster. `app` decodes the result."""
-        return Handle(self._router, str(id), messages.result_type(app), False)
-
-    def list(
-        self,
-        app: App | Workflow | str | None = None,
-        *,
-        status: Status | StatusName | Iterable[Status | StatusName] | None = None,
-        labels: Mapping[str, object] | None = None,
-        since: datetime | Duration | None = None,
-        until: datetime | Duration | None = None,
-        page_size: int = 200,
-        orphaned: bool = False,
-        ended_since: datetime | Duration | None = None,
-        ended_until: datetime | Duration | None = None,
-    ) -> Iterator[SessionInfo]:
-        """Yields the sessions that match all filters, newest first.
-
-        The sessions have started at or after `since`, and before `until`. Each is a time or an age. `orphaned` selects those
-        with unresolved orphaned steps. `ended_since` and `ended_until` limit the time of the end. Pages are fetched on demand.
-        """
-        request = messages.listing(app, status, labels, since, until, page_size, orphaned, ended_since, ended_until)
-        return _pages(self._router, request)
-
-    def close(self) -> None:
-        """Closes the connections. Sessions continue."""
-        for channel in self._router.close():
-            channel.close()
-
-    def __enter__(self) -> Client:
-        return self
-
-    def __exit__(self, *_exception: object) -> None:
-        self.close()
-
-
-class Handle(Generic[Result]):
-    """A session. Calls raise `UnknownSession` if it does not exist.
-
-    Attributes:
-        id: The session's id.
-        created: Whether the `start` that returned this handle created the session.
-    """
-
-    def __init__(self, router: Router, id: str, annotation: Any, created: bool) -> None:
-        self._router = router
-        self._annotation = annotation
-        self.id = id
-        self.created = created
-
-    @overload
-    def result(self, timeout: Duration | None = None, *, type: None = None, or_paused: bool = False) -> Result: ...
-    @overload
-    def result(self, timeout: Duration | None = None, *, type: type[T], or_paused: bool = False) -> T: ...
-    @overload
-    def result(self, timeout: Duration | None = None, *, type: Any = None, or_paused: bool = False) -> Any: ...
-    def result(self, timeout: Duration | None = None, *, type: Any = None, or_paused: bool = False) -> Any:
-        """Waits until the session has finished and returns its result, decoded by `type`.
-
-        If the session has orphaned steps, an `OrphanedStepsWarning` names them.
-
-        Raises:
-            Timeout: It has not finished within `timeout`. It continues.
-            SessionError: It failed, was cancelled or terminated, or timed out; with `or_paused`, also if it is paused.
-        """
-        limit = None if timeout is None else seconds(timeout)
-        if limit is not None and limit <= 0:
-            session = _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
-            if not session.finished_ms and not (or_paused and session.status == pb.APP_STATUS_PAUSED):
-                raise Timeout(f"session `{self.id}` has not finished")
-        else:
-            request = pb.AppWaitRequest(id=self.id, or_paused=or_paused)
-            session = _call(Attempts(self._router, waits=True, timeout=limit), "Wait", request)
-        return messages.result(session, self._annotation if type is None else type)
-
-    def status(self) -> SessionInfo:
-        """Returns the session's state, with its steps, recoveries and open questions."""
-        return messages.session_info(_call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id)))
-
-    def signal(
-        self,
-        role: str,
-        label: str,
-        payload: Any = None,
-        *,
-        question: Question | int | None = None,
-        idempotency_key: object = None,
-    ) -> None:
-        """Sends a message as an external role.
-
-        It is buffered until the protocol allows it, unless it answers a `question`. For up to ten minutes, the cluster
-        ignores further signals with the same role, label and `idempotency_key`, such as a webhook's event id.
-
-        Raises:
-            StaleQuestion: `question` is no longer open.
-            InvalidRequest: The role never sends this label.
-            SessionEnded: The session has finished.
-        """
-        with messages.suggesting_send():
-            request = messages.signal(self.id, role, label, payload, question)
-            if idempotency_key is not None:
-                session = _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
-                request.request_id = messages.keyed_request_id(request, session, idempotency_key)
-            _call(Attempts(self._router), "Signal", request)
-
-    def send(
-        self,
-        name: str,
-        payload: Any = None,
-        *,
-        question: Question | int | None = None,
-        role: str | None = None,
-        idempotency_key: object = None,
-    ) -> None:
-        """Sends a signal that a role receives with `ctx.signal`. It is buffered until then.
-
-        Args:
-            name: The signal's name, or the label of a message that an external role may send.
-            payload: Its payload.
-            question: One of `status().questions`. The signal then counts only as the answer to it.
-            role: The receiver. Default: the role that waits for the name, else the one that returns the result.
-            idempotency_key: For up to ten minutes, further signals with this name and key are ignored.
-
-        Raises:
-            StaleQuestion: `question` is no longer open.
-            InvalidRequest: The role waits with `about`, and `question` is missing.
-            SessionEnded: The session has finished.
-        """
-        request = messages.send(self.id, name, payload, question, role, idempotency_key)
-        _call(Attempts(self._router), "Send", request)
-
-    @overload
-    def request(self, name: str, payload: Any = None, *, type: type[T], **options: Unpack[RequestOptions]) -> T: ...
-    @overload
-    def request(self, name: str, payload: Any = None, *, type: Any = None, **options: Unpack[RequestOptions]) -> Any: ...
-    def request(
-        self,
-        name: str,
-        payload: Any = None,
-        *,
-        type: Any = None,
-        timeout: Duration | None = None,
-        role: str | None = None,
-        idempotency_key: object = None,
-    ) -> Any:
-        """Sends a request that a role receives with `ctx.request`, and returns the reply, decoded by `type`.
-
-        The role receives it once, and each call with the same name and `idempotency_key` returns the same reply.
-
-        Raises:
-            InvalidRequest: The payload has the wrong type, or the role rejected it.
-            SessionEnded: The session finished without a reply.
-            Timeout: No reply arrived within `timeout`. The role may still receive the request.
-        """
-        key = uuid.uuid4() if idempotency_key in (None, "") else idempotency_key
-        request = messages.send(self.id, name, payload, None, role, key)
-        attempts = Attempts(self._router, waits=True, timeout=None if timeout is None else seconds(timeout))
-        try:
-            return messages.value(_call(attempts, "Ask", request), type)
-        except Timeout:
-            raise messages.no_reply(request) from None
-
-    # `Any` stands for None, which a caller that knows of a published value need not rule out.
-    @overload
-    def query(self, role: str | None = None, *, type: type[T], wait: Duration = 5) -> T | Any: ...
-    @overload
-    def query(self, role: str | None = None, *, type: Any = None, wait: Duration = 5) -> Any: ...
-    def query(self, role: str | None = None, *, type: Any = None, wait: Duration = 5) -> Any:
-        """Returns the value that the session has published last, decoded by `type`, or None.
-
-        If the session is busy and has published nothing yet, waits up to `wait` for its first value.
-        """
-        reply = _call(Attempts(self._router, waits=True, is_brief=True), "Query", messages.query(self.id, role, wait))
-        return messages.value(reply.value, type)
-
-    @overload
-    def outputs(self, role: str | None = None, *, type: type[T], follow: bool = True, after: int = 0) -> Iterator[T]: ...
-    @overload
-    def outputs(self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0) -> Iterator[Any]: ...
-    def outputs(
-        self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0
-    ) -> Iterator[Any]:
-        """Yields a role's outputs, skipping the first `after`, until the session has finished; without `follow`, those
-        so far.
-        """
-        return _follow(self._router, feeds.Outputs(self.id, role, type, follow, after))
-
-    def stream(self, role: str | None = None, *, type: Any = None) -> Iterator[StreamEvent]:
-        """Yields the provisional output of a role, or of all roles, and its retractions until the session has finished."""
-        return _follow(self._router, feeds.Stream(self.id, role, type))
-
-    def logs(self, *, follow: bool = False) -> Iterator[LogLine]:
-        """Yields the session's log; with `follow`, until the session has finished."""
-        return _follow(self._router, feeds.Logs(self.id, follow))
-
-    def cancel(self, reason: str = "") -> None:
-        """Raises `asyncio.CancelledError` in every role and then runs the compensations. Does not wait for them."""
-        self._control("CANCEL", reason)
-
-    def terminate(self, reason: str = "") -> None:
-        """Stops the session at once, without cleanup or compensations."""
-        self._control("TERMINATE", reason)
-
-    def pause(self, reason: str = "") -> None:
-        """Stops running the session until `resume`."""
-        self._control("PAUSE", reason)
-
-    def resume(
-        self,
-        *,
-        rollback: bool = False,
-        accept_changes: bool = False,
-        undone: str | Iterable[str] = (),
-        keep: Sequence[str | int] = (),
-        ask_again: Sequence[str | int] = (),
-        confirm: Sequence[str] = (),
-    ) -> None:
-        """Continues a paused session.
-
-        With `rollback`, a role whose replay differs keeps what it now does, and its dependants roll back.
-        With `accept_changes`, changed requests take their recorded outcomes, and a stranded session first moves to the
-        latest revision. `undone` has the calls that you have undone yourself, each by its name or as the pause shows it;
-        an equal call then runs again. After the pause of a repair, `keep` and `ask_again` decide about the answers that
-        have arrived since, and about the URLs of changed questions, as they do in `repair`. `confirm` names the effects
-        that stay and may happen twice. After a pause for results that no code has taken, `keep` names the steps that are
-        not compensated.
-
-        Raises:
-            InvalidRequest: An effect, an answer or a URL needs a decision. The session stays paused.
-        """
-        calls = [undone] if isinstance(undone, str) else list(undone)
-        request = messages.control(self.id, "RESUME", rollback=rollback, accept_changes=accept_changes, undone=calls)
-        repairs.add_choices(request, confirm, keep, ask_again)
-        _call(Attempts(self._router, waits=accept_changes), "Control", request)
-
-    def repair(
-        self,
-        step: str,
-        *,
-        role: str | None = None,
-        result: Any = ...,
-        upgrade: bool = False,
-        dry_run: bool = False,
-        force: bool = False,
-        confirm: Sequence[str] = (),
-        undone: Sequence[str] = (),
-        keep: Sequence[str | int] = (),
-        ask_again: Sequence[str | int] = (),
-        new_uuids: bool = False,
-        reason: str = "",
-    ) -> rollbacks.Rollback:
-        """Corrects a step, redoes only the calls that change because of it, and returns the plan.
-
-        A later call keeps its outcome if it is equal and follows the same effects. The other effects are compensated, and
-        the session first pauses if one cannot be. `role`, `upgrade`, `dry_run`, `force` and `undone` are as for `rewind`.
-
-        Args:
-            step: A step's key, or its name for its last call. A child is named by its key, its id or its workflow.
-            result: The value that `step` gets. Without it, the step runs again.
-            confirm: The effects that may stay without a pause, and "output" for outputs.
-            keep: The later signals and external roles' messages that still count, by name or number, and "callback" for
-                callbacks and links.
-            ask_again: Those that no longer count. A callback or a link gets a new URL.
-            new_uuids: Renews the UUIDs after the step although it gets a `result`.
-            reason: For the timeline and the audit log.
-
-        Raises:
-            InvalidRequest: The step is out of reach, or an output or an answer needs a decision. Nothing has changed.
-        """
-        options = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
-        repairs.add_repair(options, force, result, confirm, undone)
-        request = repairs.repair(options, reason, keep, ask_again, new_uuids)
-        reply = _call(Attempts(self._router, waits=True), "Repair", request)
-        rollbacks.warn_of_trial(self.id, reply)
-        return rollbacks.rollback(reply.plan)
-
-    def resolve(self, step: str | None = None, *, reason: str) -> list[rollbacks.AffectedStep]:
-        """Marks the orphaned steps with this key or name as handled, or all of them, and returns them.
-
-        The session may have finished. `reason` says what you have done about them.
-        """
-        reply = _call(Attempts(self._router), "Resolve", repairs.resolution(self.id, step, reason))
-        return list(map(rollbacks.step, reply.steps))
-
-    def rewind(
-        self,
-        role: str | None = None,
-        *,
-        step: str | None = None,
-        upgrade: bool = False,
-        dry_run: bool = False,
-        force: bool = False,
-        result: Any = ...,
-        confirm: Sequence[str] = (),
-        undone: Sequence[str] = (),
-        keep: Sequence[str | int] = (),
-        ask_again: Sequence[str | int] = (),
-    ) -> rollbacks.Rollback:
-        """Takes a role back to before a step, with the roles that depend on it, and returns the plan.
-
-        The steps past that line are compensated if they can be, and run again. Each other effect needs `confirm`,
-        and each answer `keep` or `ask_again`. A paused session is resumed.
-
-        Args:
-            role: Without `step`, it goes back to its checkpoint. Needed only if several roles have the step.
-            step: A step's key, or its name for its last call. Default: the last step, if it failed.
-            upgrade: Continue on the latest revision. An agent first replays what remains against it, as for `upgrade`.
-            dry_run: Only return the plan.
-            force: Skip that replay, and the trial of `result`.
-            result: The value that `step` gets instead of running again. A worker first decodes it by the step's return type.
-            confirm: The effects past the line that stay and may happen twice, and "output" for outputs.
-            undone: The steps past the line that you have undone. They are not listed, and get new idempotency keys.
-            keep: The later signals that count again, by name or number, and "callback" for callbacks.
-            ask_again: Those that no longer count. A later callback gets a new URL.
-
-        Raises:
-            InvalidRequest: The step is out of reach, `result` is refused, or a choice is missing. Nothing has changed.
-        """
-        request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
-        repairs.add_repair(request, force, result, confirm, undone)
-        repairs.add_answers(request, keep, ask_again)
-        reply = _call(Attempts(self._router, waits=upgrade or result is not ...), "Rewind", request)
-        rollbacks.warn_of_trial(self.id, reply)
-        return rollbacks.rollback(reply.plan)
-
-    def fork(
-        self, id: str | None = None, role: str | None = None, *, step: str | None = None, upgrade: bool = False
-    ) -> Handle:
-        """Like `rewind`, in a new session with this id. This session is unchanged, and may have finished."""
-        id = str(uuid.uuid4()) if id is None else id
-        reply = _call(Attempts(self._router), "Rewind", rollbacks.request(self.id, id, role, step, upgrade, False))
-        return Handle(self._router, id, self._annotation, reply.created)
-
-    def upgrade(self, *, force: bool = False) -> None:
-        """Moves the session to the latest revision. A running one moves at the head of its next loop.
-
-        An agent first replays the session against the new code, unless `force` is set. If it cannot be replayed, the
-        logger `rekindle` gets a warning with the reason.
-
-        Raises:
-            ClientError: With the code `INCOMPATIBLE` if that replay differs.
-        """
-        request = messages.control(self.id, "UPGRADE", force=force)
-        reply = _call(Attempts(self._router, waits=True), "Control", request)
-        rollbacks.warn_of_trial(self.id, reply)
-
-    def resize(self, sizes: Mapping[str, int] | None = None, /, **more: int) -> None:
-        """Changes the sizes of role families, as in `resize(trainer=12)`, at the head of the session's next loop."""
-        _call(Attempts(self._router), "Control", messages.resize(self.id, sizes, more))
-
-    def delete(self) -> None:
-        """Removes a finished session from the history, which frees its id."""
-        self._control("DELETE")
-
-    def _control(self, action: str, reason: str = "") -> None:
-        _call(Attempts(self._router), "Control", messages.control(self.id, action, reason))
-
-    def __repr__(self) -> str:
-        return f"Handle({self.id!r})"
+P = ParamSpec("P")
 
 
 def _call(attempts: Attempts, method: str, request: Any) -> Any:
@@ -495,6 +35,10 @@ def _call(attempts: Attempts, method: str, request: Any) -> Any:
             return reply
         except grpc.RpcError as failure:
             time.sleep(attempts.failed(failure))
+
+
+async def _call_inline(attempts: Attempts, method: str, request: Any) -> Any:
+    return _call(attempts, method, request)
 
 
 def _pages(router: Router, request: pb.AppListRequest) -> Iterator[SessionInfo]:
@@ -521,3 +65,146 @@ def _follow(router: Router, feed: feeds.Feed[T]) -> Iterator[T]:
                     replies.cancel()
         except grpc.RpcError as failure:
             time.sleep(attempts.failed(failure))
+
+
+@overload
+def _blocking(method: Callable[Concatenate[Any, P], Items[T]]) -> Callable[Concatenate[Any, P], Iterator[T]]: ...
+@overload
+def _blocking(method: Callable[Concatenate[Any, P], AsyncHandle[Any]]) -> Callable[Concatenate[Any, P], Handle[Any]]: ...
+@overload
+def _blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]: ...
+def _blocking(method: Callable[..., Any]) -> Callable[..., Any]:
+    is_async = inspect.iscoroutinefunction(method)
+
+    @functools.wraps(method)
+    def run(*arguments: Any, **keywords: Any) -> Any:
+        if not is_async:
+            return method(*arguments, **keywords)
+        try:
+            method(*arguments, **keywords).send(None)
+        except StopIteration as finished:
+            return finished.value
+        raise AssertionError(f"`{method.__name__}` awaits more than `_call`")
+
+    run.__module__ = __name__
+    run.__qualname__ = method.__qualname__.removeprefix("Async")
+    return run
+
+
+def _blocking_fork(method: Callable[Concatenate[Any, P], Any]) -> Callable[Concatenate[Any, P], Handle[Any]]:
+    return _blocking(method)
+
+
+class Handle(_BaseHandle[Result]):
+    """A session. Calls raise `UnknownSession` if it does not exist.
+
+    Attributes:
+        id: The session's id.
+        created: Whether the `start` that returned this handle created the session.
+    """
+
+    _call = staticmethod(_call_inline)
+    _follow = staticmethod(_follow)
+    _frames = 2
+
+    # A type checker cannot carry overloads through `_blocking`.
+    if TYPE_CHECKING:
+
+        @overload
+        def result(self, timeout: Duration | None = None, *, type: None = None, or_paused: bool = False) -> Result: ...
+        @overload
+        def result(self, timeout: Duration | None = None, *, type: type[T], or_paused: bool = False) -> T: ...
+        @overload
+        def result(self, timeout: Duration | None = None, *, type: Any = None, or_paused: bool = False) -> Any: ...
+        def result(self, *arguments: Any, **keywords: Any) -> Any: ...
+        @overload
+        def request(self, name: str, payload: Any = None, *, type: type[T], **options: Unpack[RequestOptions]) -> T: ...
+        @overload
+        def request(self, name: str, payload: Any = None, *, type: Any = None, **options: Unpack[RequestOptions]) -> Any: ...
+        def request(self, *arguments: Any, **keywords: Any) -> Any: ...
+        @overload
+        def query(self, role: str | None = None, *, type: type[T], wait: Duration = 5) -> T | Any: ...
+        @overload
+        def query(self, role: str | None = None, *, type: Any = None, wait: Duration = 5) -> Any: ...
+        def query(self, *arguments: Any, **keywords: Any) -> Any: ...
+        @overload
+        def outputs(self, role: str | None = None, *, type: type[T], follow: bool = True, after: int = 0) -> Iterator[T]: ...
+        @overload
+        def outputs(self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0) -> Iterator[Any]: ...
+        def outputs(self, *arguments: Any, **keywords: Any) -> Any: ...
+
+    else:
+        result = _blocking(AsyncHandle.result)
+        request = _blocking(AsyncHandle.request)
+        query = _blocking(AsyncHandle.query)
+        outputs = _blocking(AsyncHandle.outputs)
+
+    status = _blocking(AsyncHandle.status)
+    signal = _blocking(AsyncHandle.signal)
+    send = _blocking(AsyncHandle.send)
+    stream = _blocking(AsyncHandle.stream)
+    logs = _blocking(AsyncHandle.logs)
+    cancel = _blocking(AsyncHandle.cancel)
+    terminate = _blocking(AsyncHandle.terminate)
+    pause = _blocking(AsyncHandle.pause)
+    resume = _blocking(AsyncHandle.resume)
+    repair = _blocking(AsyncHandle.repair)
+    resolve = _blocking(AsyncHandle.resolve)
+    rewind = _blocking(AsyncHandle.rewind)
+    upgrade = _blocking(AsyncHandle.upgrade)
+    resize = _blocking(AsyncHandle.resize)
+    delete = _blocking(AsyncHandle.delete)
+    fork = _blocking_fork(AsyncHandle.fork)
+
+
+class Client(_BaseClient):
+    """Starts and finds sessions. It is thread-safe, connects on first use, and retries across changes of leader.
+
+    Args:
+        endpoints: `host:port` of any nodes. Default: `REKINDLE_ENDPOINTS`, else this directory's running embedded
+            cluster, else 127.0.0.1:7101 to 7103.
+        timeout: How long a call tries to reach a leader. Default: `REKINDLE_TIMEOUT`, else 30 seconds.
+        token: An access token. Default: `REKINDLE_TOKEN`.
+        token_file: A file with a token. Default: `REKINDLE_TOKEN_FILE`.
+        secret_file: A file with the cluster's secret. Default: `REKINDLE_SECRET_FILE`.
+        tls_dir: A directory with `ca.pem`, `cert.pem` and `key.pem`. Default: `REKINDLE_TLS_DIR`.
+        tls_ca: The CA certificates, which are all that a worker token needs. Default: `REKINDLE_TLS_CA`.
+    """
+
+    _api = grpc
+    _call = staticmethod(_call_inline)
+    _pages = staticmethod(_pages)
+    _handle = Handle
+
+    if TYPE_CHECKING:
+
+        @overload
+        def start(
+            self, app: App | str | MapFunction[..., Any], input: Any = None, **options: Unpack[StartOptions]
+        ) -> Handle[Any]: ...
+        @overload
+        def start(
+            self, app: WithInput[Input, T], input: Input, **options: Unpack[StartOptions]
+        ) -> Handle[T]: ...
+        @overload
+        def start(
+            self, app: WithoutInput[T], input: None = None, **options: Unpack[StartOptions]
+        ) -> Handle[T]: ...
+        def start(self, *arguments: Any, **keywords: Any) -> Any: ...
+
+    else:
+        start = _blocking(AsyncClient.start)
+
+    session = _blocking(AsyncClient.session)
+    list = _blocking(AsyncClient.list)
+
+    def close(self) -> None:
+        """Closes the connections. Sessions continue."""
+        for channel in self._router.close():
+            channel.close()
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        self.close()
