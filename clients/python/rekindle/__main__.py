@@ -15,6 +15,7 @@ from .app import App
 from .codecs.plain import JsonText
 from .errors import PayloadError, RekindleError, UsageError
 from .loader import load
+from .text import decode_text
 from .tracebacks import user_traceback
 
 if TYPE_CHECKING:
@@ -229,8 +230,8 @@ def _json(option: str, text: str | None) -> object:
     path = text[1:] if text and text.startswith("@") else None
     try:
         if path is not None:
-            with open(path, encoding="utf-8-sig") as file:
-                text = file.read()
+            with open(path, "rb") as file:
+                text = decode_text(file.read())
         return JsonText(text) if text and json.loads(text) is not None else None
     except OSError as error:
         raise PayloadError(f"{option}: cannot read {path}: {error.strerror}") from None

@@ -10,6 +10,7 @@ from typing import Any
 from . import protocol_sources, source_files
 from .app import App
 from .schemas import json_schema, payload_type
+from .text import decode_text
 
 _MAX_BYTES = 1 << 20
 
@@ -52,7 +53,7 @@ def _protocol_text(workflow: App) -> str:
     if workflow.inline_protocol:
         return workflow.inline_protocol.text
     data = b"" if workflow.is_plain else source_files.contents(workflow.protocol) or b""
-    return data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8", "replace")
+    return decode_text(data, "replace")
 
 
 def _type_names(workflow: App) -> list[str]:

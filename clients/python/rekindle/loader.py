@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 from importlib import import_module
@@ -11,6 +12,7 @@ from types import ModuleType
 
 from .app import App
 from .errors import AppError, RekindleError, summary
+from .text import detect_encoding
 
 
 def load(file: str, module_name: str | None = None, variable: str | None = None, *, alias: str | None = None) -> App:
@@ -28,8 +30,10 @@ def load(file: str, module_name: str | None = None, variable: str | None = None,
     path = os.path.abspath(file)
     if not os.path.isfile(path):
         raise AppError(f"the app file {file} does not exist")
-    if encoding := _wide_encoding(path):
-        raise AppError(f"cannot import {file}: it is encoded as {encoding}\nhint: save it as UTF-8")
+    # Python would report only null bytes. An unreadable file is left to the import.
+    with contextlib.suppress(OSError), open(path, "rb") as source:
+        if not (encoding := detect_encoding(source.read(4))).startswith("utf-8"):
+            raise AppError(f"cannot import {file}: it is encoded as {encoding[:6].upper()}\nhint: save it as UTF-8")
     module = _import_from_package(file, path, module_name) if module_name else _import_alone(file, path, alias)
     return _named_app(file, module, variable) if variable else _only_app(file, path, module)
 
@@ -120,20 +124,6 @@ def _only_app(file: str, path: str, module: ModuleType) -> App:
     if len(apps) > 1:
         raise AppError(f"{file} has several apps ({', '.join(apps.values())}): put each in its own file, or name one as FILE:NAME")
     return next(iter(apps))
-
-
-def _wide_encoding(path: str) -> str | None:
-    """UTF-16 or UTF-32, for which Python reports only null bytes. An unreadable file is left to the import."""
-    try:
-        with open(path, "rb") as source:
-            start = source.read(4)
-    except OSError:
-        return None
-    for encoding in ("UTF-32-LE", "UTF-32-BE", "UTF-16-LE", "UTF-16-BE"):
-        text = start.decode(encoding, "replace")
-        if text.startswith("\ufeff") or (text and text.isascii() and "\0" not in text):
-            return encoding[:6]
-    return None
 
 
 def _package_path(directory: str) -> tuple[str, list[str]]:

@@ -10,6 +10,7 @@ from typing import Any
 
 from . import source_files
 from .errors import AppError
+from .text import decode_text
 
 _COMMENT_OR_STRING = re.compile(r'"[^"\n]*"|//[^\n]*|\(\*\)[^\n]*|/\*.*?\*/|\(\*.*?\*\)', re.DOTALL)
 _NAME = r"\s+([\w']+(?:\s*\.\s*[\w']+)*)\s*(?:;|as\b)"
@@ -55,7 +56,7 @@ def _read(file: Path) -> str | None:
     try:
         if (data := source_files.contents(str(file))) is None:
             return None
-        return data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8")
+        return decode_text(data)
     except OSError as error:
         raise AppError(f"cannot read the protocol {file}: {error.strerror}") from None
     except UnicodeError:

@@ -1,10 +1,11 @@
 /** The description of an app for the cluster, and the files that it names. */
 
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { dirname, join, posix, resolve, sep } from "node:path";
 import { fileURLToPath } from "node:url";
 
 import { AppError } from "./errors.js";
+import { readText } from "./text.js";
 
 /** The keys that this package reads. */
 export interface Manifest {
@@ -45,7 +46,7 @@ export function readProtocols(manifest: Manifest, directory: string): Record<str
   const sources = new Map<string, string>();
   const read = (path: string): void => {
     if (sources.has(path) || !existsSync(resolve(directory, path))) return;
-    const text = decodeText(readFileSync(resolve(directory, path)));
+    const text = readText(resolve(directory, path));
     sources.set(path, text);
     importsOf(path, text).forEach(read);
   };
@@ -72,10 +73,4 @@ export function roleNames(text: string): string[] {
 
 function withoutComments(text: string): string {
   return text.replace(/"[^"\n]*"|\/\/.*|\(\*\).*|\/\*[^]*?\*\/|\(\*[^]*?\*\)/g, " ");
-}
-
-function decodeText(bytes: Buffer): string {
-  const mark = bytes.toString("hex", 0, 2);
-  if (mark === "feff" && bytes.length % 2 === 0) bytes.swap16();
-  return bytes.toString(mark === "feff" || mark === "fffe" ? "utf16le" : "utf8").replace(/^\ufeff/, "");
 }

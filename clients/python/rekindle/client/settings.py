@@ -15,6 +15,7 @@ import grpc
 from ..durations import Duration, seconds
 from ..errors import InvalidRequest
 from ..machines import held_directories
+from ..text import decode_text
 
 File = str | os.PathLike[str]
 
@@ -137,6 +138,6 @@ def _credential(content: bytes, source: File) -> str:
 
 def _read(path: File) -> bytes:
     try:
-        return Path(path).read_bytes()
+        return decode_text(Path(path).read_bytes(), "replace").encode()
     except OSError as error:
         raise InvalidRequest(f"cannot read {path}: {error.strerror}") from None

@@ -7,7 +7,6 @@ import csv
 import json
 import logging
 import re
-from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE, BOM_UTF32_BE, BOM_UTF32_LE
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -16,6 +15,7 @@ from typing import Any, NamedTuple
 
 from ..codecs import MESSAGE_BYTES
 from ..errors import CsvError
+from ..text import detect_encoding
 from ..worker.replay.scope import current_run
 from ..worker.steps import current_attempt
 from .cells import bare_key, column_key
@@ -25,11 +25,7 @@ _DELIMITERS = ",;\t|"
 _UNQUOTED_DELIMITERS = "\t|"
 """Databases and shell tools write these without any quoting."""
 _HEADER_SEARCH_ROWS = 50
-_BYTE_ORDER_MARKS = {
-    "utf-8-sig": (BOM_UTF8,),
-    "utf-32": (BOM_UTF32_LE, BOM_UTF32_BE),
-    "utf-16": (BOM_UTF16_LE, BOM_UTF16_BE),
-}
+_MARKED_ENCODINGS = ("utf-8-sig", "utf-16", "utf-32")
 _WORKBOOKS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 _UNDECODED = re.compile("[\udc80-\udcff]")
 _QUOTE_CHOICE = "pass `quotes=False` to read quotes as text, or `quotes=True` if they enclose values"
@@ -126,9 +122,8 @@ class Layout:
             raise CsvError(f"cannot read {path}: {error.strerror}") from None
         if start.startswith(_WORKBOOKS):
             raise CsvError(f"{path} is a workbook or an archive: save it as CSV")
-        marked = next((name for name, marks in _BYTE_ORDER_MARKS.items() if start.startswith(marks)), None)
-        unmarked = {0: "utf-16-be", 1: "utf-16-le"}.get(start.find(0), "utf-8")
-        return marked or self._options.encoding or unmarked
+        encoding = detect_encoding(start)
+        return encoding if encoding in _MARKED_ENCODINGS else self._options.encoding or encoding
 
     def _refuse_json(self) -> None:
         with contextlib.suppress(json.JSONDecodeError, RecursionError):

@@ -1,11 +1,12 @@
 /** Where the cluster is and how to authenticate, from options or the environment variables of the CLI. */
 
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { rootCertificates } from "node:tls";
 
 import { milliseconds } from "../durations.js";
 import { InvalidRequest } from "../errors.js";
+import { readText } from "../text.js";
 import type { ClientOptions } from "./client.js";
 
 const DEFAULT_ENDPOINTS = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
@@ -99,7 +100,7 @@ function variable(name: string): string | undefined {
 
 function read(file: string): Buffer {
   try {
-    return readFileSync(file);
+    return Buffer.from(readText(file));
   } catch (error) {
     throw new InvalidRequest(`cannot read ${file}: ${(error as Error).message}`);
   }

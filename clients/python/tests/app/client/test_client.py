@@ -273,3 +273,13 @@ def test_only_a_bare_number_is_a_unix_time(serve):
         with pytest.raises(ValueError, match="use a datetime"):
             list(client.list(since="2027-01-03"))
     assert ranges == [(0, 1), (0, 1), (1_800_000_000_000, 1_800_000_000_000)]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
+def test_a_token_file_is_read_as_windows_saves_it(serve, tmp_path, encoding: str) -> None:
+    def start(_request: pb.AppStartRequest, context: grpc.ServicerContext) -> pb.AppStartReply:
+        return pb.AppStartReply(created=dict(context.invocation_metadata())["authorization"] == "Bearer abc")
+
+    (tmp_path / "token").write_bytes("abc\r\n".encode(encoding))
+    with rekindle.Client(serve(Start=start), token_file=tmp_path / "token") as client:
+        assert client.start("app").created
