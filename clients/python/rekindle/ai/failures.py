@@ -6,16 +6,14 @@ import contextlib
 import math
 import os
 import re
-import time
 from collections.abc import Callable, Iterator
-from email.utils import parsedate_to_datetime
 from functools import partial
 from typing import Any
 
 from .. import codecs
 from ..codecs import exact, failures
 from ..errors import summary
-from ..retry import Retry
+from ..retry import Retry, RetryAfter
 from ..tracebacks import user_traceback
 
 _MAX_RETRY_AFTER_SECONDS = 3600.0
@@ -176,9 +174,7 @@ def _parse_retry_after(headers: dict[str, str]) -> float | None:
     with contextlib.suppress(KeyError, ValueError):
         return float(headers["retry-after-ms"]) / 1000
     with contextlib.suppress(KeyError, ValueError):
-        return float(headers["retry-after"])
-    with contextlib.suppress(KeyError, ValueError, TypeError):
-        return parsedate_to_datetime(headers["retry-after"]).timestamp() - time.time()
+        return RetryAfter(headers["retry-after"]).retry_after
     return None
 
 
