@@ -94,7 +94,8 @@ workerDefaults:
   # How many steps run at once in a pod. 0 sets no limit, and an SDK older than 0.5.0 ignores it.
   maxSteps: 64
   # Needs KEDA. With the URL of a Prometheus that scrapes the agents, it keeps one pod for each `maxSteps` steps that run or wait,
-  # and `replicas` is ignored. `app` is the app's name, by default the key in `workers`.
+  # and `replicas` is ignored. `app` is required: it is the name that the code passes to `App`. The series need the labels
+  # `namespace` and `pod`, which `serviceMonitor` adds.
   autoscaling: {prometheus: "", app: "", minReplicas: 1, maxReplicas: 10}
   # How long a terminating worker waits for its running steps.
   graceSeconds: 30

@@ -87,18 +87,21 @@ def test_a_worker_has_a_bound_on_its_steps(values, bound):
 
 def test_an_autoscaler_follows_the_demand_for_the_roles_of_its_worker():
     assert not any(kind == "ScaledObject" for kind, _ in render())
-    scaling = "autoscaling: {prometheus: 'http://prometheus:9090', maxReplicas: 30}"
+    scaling = "autoscaling: {prometheus: 'http://prometheus:9090', app: store, maxReplicas: 30}"
     objects = render(f"workers: {{shop: {{replicas: 3, maxSteps: 8, roles: [till, bank], {scaling}}}}}")
-    query = 'sum(rekindle_agent_step_demand{app="shop",roles="bank,till"})'
+    query = 'sum(rekindle_agent_step_demand{namespace="default",pod=~"rekindle-agent-.*",app="store",roles="bank,till"})'
+    trigger = {"serverAddress": "http://prometheus:9090", "query": query, "ignoreNullValues": "false", "threshold": "8"}
     assert objects["ScaledObject", "rekindle-worker-shop"] == {
         "scaleTargetRef": {"name": "rekindle-worker-shop"},
         "minReplicaCount": 1,
         "maxReplicaCount": 30,
-        "triggers": [{"type": "prometheus", "metadata": {"serverAddress": "http://prometheus:9090", "query": query, "threshold": "8"}}],
+        "triggers": [{"type": "prometheus", "metadata": trigger}],
     }
     assert "replicas" not in objects["Deployment", "rekindle-worker-shop"]
     unbounded = helm("template", "rekindle", CHART, values=f"workers: {{shop: {{maxSteps: 0, {scaling}}}}}")
     assert "autoscaling needs workers.shop.maxSteps" in unbounded.stderr
+    unnamed = helm("template", "rekindle", CHART, values="workers: {shop: {autoscaling: {prometheus: 'http://prometheus:9090'}}}")
+    assert "autoscaling needs workers.shop.autoscaling.app" in unnamed.stderr
 
 
 def test_volumes_and_security_contexts_apply_to_their_worker_only():

@@ -5,7 +5,8 @@
 {{- $tag := required (printf "set workers.%s.image.tag" $name) $worker.image.tag }}
 {{- $scaling := $worker.autoscaling | default dict }}
 {{- if $scaling.prometheus }}
-{{- $labels := printf "app=%q,roles=%q" ($scaling.app | default $name) ($worker.roles | default list | sortAlpha | join ",") }}
+{{- $app := $scaling.app | required (printf "autoscaling needs workers.%s.autoscaling.app, the name that the code passes to `App`" $name) }}
+{{- $labels := printf "namespace=%q,pod=~%q,app=%q,roles=%q" $.Release.Namespace (printf "%s-agent-.*" (include "rekindle.name" $)) $app ($worker.roles | default list | sortAlpha | join ",") }}
 ---
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
@@ -23,6 +24,8 @@ spec:
       metadata:
         serverAddress: {{ $scaling.prometheus | quote }}
         query: {{ printf "sum(rekindle_agent_step_demand{%s})" $labels | quote }}
+        # An empty result shows as an error of the ScaledObject. By default, KEDA would take it for no demand.
+        ignoreNullValues: "false"
         threshold: {{ int64 $worker.maxSteps | default nil | required (printf "autoscaling needs workers.%s.maxSteps" $name) | quote }}
 {{- end }}
 ---
