@@ -148,6 +148,8 @@ class Instance:
             self._deliver(kind, header, body)
         elif run.records_timers:
             self.link.unseen_firings -= header["firing"] == "replayed" and self.link.unseen_firings > 0
+            if header["firing"] != "declined":
+                run.now_ms = max(run.now_ms, run.latest_ms)
             run.firings.deliver(header)
         return bool(self._answers) or (has_timers and run.firings.has_due)
 
@@ -174,8 +176,11 @@ class Instance:
 
     def _deliver(self, kind: str, header: Header, body: Body) -> None:
         run = self.run
-        if (now_ms := header.get("now")) and now_ms > run.now_ms:
-            run.now_ms = now_ms
+        step = self.steps.pending.get(header.get("request", 0))
+        if (now_ms := header.get("now")) and now_ms > run.latest_ms:
+            run.latest_ms = now_ms
+        if kind != "run" and run.latest_ms > run.now_ms and not (step is not None and step.call.answer.done() and run.records_timers):
+            run.now_ms = run.latest_ms
         if run.span is not None:
             run.span.note_frame(kind)
         if run.cursor.needs_frames:
@@ -196,7 +201,7 @@ class Instance:
                 run.progress.note_taken(header["taken"])
             run.position.note_message(header.get("state"))
             run.mailbox.deliver(header, body)
-        elif (step := self.steps.pending.get(header.get("request", 0))) is not None:
+        elif step is not None:
             try:
                 step.receive(kind, header, body)
             except Aborted:

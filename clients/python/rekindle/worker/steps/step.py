@@ -249,6 +249,7 @@ class Step:
         call.run.link.write(f'{REJOIN},"key":{quote(self.requested_key)},"attempt":{self._number}}}')
         self._was_rejoined = not self.has_ended
         if self._unreceived:
+            call.run.now_ms = max(call.run.now_ms, call.run.latest_ms)
             call.answer.set_result(self._unreceived[0])
         elif self.has_ended:
             self._table.abandoned.interrupt()

@@ -176,7 +176,8 @@ def test_a_deadline_has_passed_in_a_replay_only_if_it_had_in_the_first_run(make_
 
 @pytest.mark.skipif(not hasattr(asyncio, "timeout"), reason="Python 3.11")
 @pytest.mark.filterwarnings("ignore::rekindle.OrphanedStepsWarning")
-def test_a_replayed_answer_does_not_overtake_the_expiry_of_a_passed_deadline(make_provider):
+@pytest.mark.parametrize("turns", [5, 50])
+def test_a_replayed_answer_does_not_overtake_the_expiry_of_a_passed_deadline(make_provider, turns):
     provider, runs = make_provider(evict_after=0.01), []
 
     @provider.app.workflow
@@ -184,8 +185,8 @@ def test_a_replayed_answer_does_not_overtake_the_expiry_of_a_passed_deadline(mak
         await ctx.step("first", time.sleep, 0.01, idempotent=True)
         is_late = await misses("timeout_at", lambda: ctx.step("late", time.sleep, 0.01, idempotent=True), -1)
         # A busy loop gives the agent time to answer.
-        for _ in range(5):
-            time.sleep(0.02)
+        for _ in range(turns):
+            time.sleep(0.01)
             await asyncio.sleep(0)
         runs.append((is_late, ctx.now()))
         await ctx.signal("end")
