@@ -260,6 +260,8 @@ def test_after_a_repair_the_operator_decides_on_the_answer_and_a_question_that_i
     repair = ["session", "repair", job.handle.id, "--step", "price", "--result", str(cents), "--confirm", "mail"]
     assert "--ask-again" in cluster.run(*repair).stderr
     cluster.cli(*repair, choice, "reply")
+    # The command returns before an evicted session has gone back.
+    until(lambda: job.handle.status().rollbacks)
     for answer in [4, "tea", None][choice == "--keep" :]:
         [url] = until(lambda: [url for url in set(job.mail()) if "<form" in http(url)[1]])
         assert url != first and reply(first, 6) == (200 if choice == "--keep" else 404)
