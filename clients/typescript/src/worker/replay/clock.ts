@@ -15,6 +15,8 @@ import type { Progress } from "./progress.js";
 
 /** In milliseconds. A number holds such times exactly, so their differences do not depend on a clock's zero. */
 const TICK = 1 / 1024;
+/** Shows that a first run has left a reading without a record. The count of records cannot, because instances renew it at different checkpoints. */
+const PREDICTS_MEMO = "clock-predicts";
 const EXACT_RECORDS = 256;
 const RECORDS_PER_DOUBLING = 32;
 /** By then the agent has deleted the records before the previous checkpoint. */
@@ -46,7 +48,7 @@ export class Clock {
     private readonly isLogical: boolean,
   ) {
     this.#records = memos.count(CLOCK_MEMO) + (progress.sources.clock?.records ?? 0);
-    this.#mayLackRecords = this.#records >= EXACT_RECORDS;
+    this.#mayLackRecords = memos.get(PREDICTS_MEMO) !== undefined;
   }
 
   /** Stands in for `Date.now()`. */
@@ -103,6 +105,8 @@ export class Clock {
       this.memos.put(key, String(ms - nowMs));
       state.records = this.#records += 1;
       if (this.progress.draws.prelude.isRepeating) this.#earlyRecords.set(key, String(ms - nowMs));
+    } else {
+      this.memos.putLasting(PREDICTS_MEMO, "");
     }
     return (state.last[kind] = ms);
   }

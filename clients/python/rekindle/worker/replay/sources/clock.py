@@ -26,6 +26,8 @@ _TICKS = 1 << 20
 _ZERO_TICKS = _TICKS // 512
 """A whole number of nanoseconds too."""
 _RECORD, _ZERO = "clock/", "clock-zero/"
+_PREDICTS = "clock-predicts"
+"""Shows that a first run has left a reading without a record. The count of records cannot, because instances renew it at different checkpoints."""
 _MAX_ZEROS = 32
 _EXACT_RECORDS = 256
 _RECORDS_PER_DOUBLING = 32
@@ -80,7 +82,7 @@ class Clock:
         self._progress, self._memos, self._now_ms, self._is_live, self._shared = progress, memos, now_ms, is_live, shared
         self._is_logical = is_logical
         self._records = len(memos.with_prefix(_RECORD)) + self._state().get("records", 0)
-        self._may_lack_records = self._records >= _EXACT_RECORDS
+        self._may_lack_records = memos.get(_PREDICTS) is not None
         self._replay_end: tuple[object, float] | None = None
         self._renewed = real_time.monotonic()
         self._early_records: dict[str, str] = {}
@@ -157,6 +159,8 @@ class Clock:
             self._records = state["records"] = self._records + 1
             if self._progress.prelude.route is not None:
                 self._early_records[key] = record
+        else:
+            self._memos.put(_PREDICTS, "", lasting=True)
         state[kind] = ticks
         return ticks
 
