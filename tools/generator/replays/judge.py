@@ -98,8 +98,9 @@ def _effects(program: Op, events: list[Event], course: Course, listed: Collectio
     lost, untaken = acted & abandoned, set[int]()
     for op in program.walk():
         if op.kind in ("gather", "group") and ("begin", op.id) in at and ("return", op.id) not in at:
+            has_raised = op.kind == "group" or ("error", op.id) in at
             # The variant of a step says whether it has a compensation.
-            untaken |= {it.id for it in op.walk() if it.id in steps and it.variant and op.kind == "group"}
+            untaken |= {it.id for it in op.walk() if it.id in steps and it.variant and has_raised}
             rivals = [it.id for it in op.walk() if it.id in abandoned and it.id in acted]
             results = [block[-1].id for block in op.blocks if block[-1].id in steps and ("return", block[-1].id) in at]
             lost |= {id for id in results if any(overlaps(id, other) for other in rivals)}
