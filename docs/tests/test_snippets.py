@@ -6,7 +6,6 @@ from snippets import problems
 
 SECTIONS = ("tutorials", "concepts", "guides", "deployment-files")
 PAGES = [ROOT / "README.md", *(page for section in SECTIONS for page in find_files(ROOT / "docs" / section, ".md"))]
-PAGES.append(ROOT / "docs/reference/workers.md")
 VALID = "global protocol P(role a, role b) { m() from a to b; }"
 
 

@@ -10,7 +10,7 @@ from pages import ROOT, find_files
 
 # Text that each page promises and its commands must print.
 EXPECTED = {
-    "README.md": ["payment of 42"],
+    "README.md": ["shipping payment of 42"],
     "docs/guides/install.md": ["book: paid 42"],
     "docs/deployment-files/python-workers.md": [
         "reader: 4 lines, {'one': 1, 'fish': 8, 'two': 1, 'red': 1, 'blue': 2, 'black': 1, 'old': 1, 'new': 1}"
