@@ -9,6 +9,7 @@ import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import limits
 from mkdocs.structure.files import File, Files
 
 if TYPE_CHECKING:
@@ -25,6 +26,7 @@ READMES = {ROOT / "README.md": "index.md", DOCS / "README.md": "contents.md"}
 # Code comes first in the alternation, so that text in code is not taken for a link.
 CODE_OR_LINK = re.compile(r"^```.*?^```$|`[^`\n]*`|\]\((?![a-z]+:|#)([^)\s#]+)(#[^)\s]*)?\)", re.MULTILINE | re.DOTALL)
 FILE_CAPTION = re.compile(r"^`([\w./-]+)`\n\n```(\w+)$", re.MULTILINE)
+LIMITS_LINK = re.compile(r"^\[[^]]+\]\((\S+/limits\.rs)\)$", re.MULTILINE)
 
 log = logging.getLogger("mkdocs.hooks")
 
@@ -71,9 +73,10 @@ def site_uri(path: Path) -> str:
 
 
 def markdown(path: Path) -> str:
-    """The page for a Markdown file, a source file or a directory."""
+    """The page for a Markdown file, a source file or a directory. A line that only links to limits becomes their table."""
     if path.suffix == ".md":
-        return path.read_text(encoding="utf-8")
+        text = path.read_text(encoding="utf-8")
+        return LIMITS_LINK.sub(lambda link: limits.table((path.parent / link[1]).read_text(encoding="utf-8")), text)
     head = f"---\nsearch:\n  exclude: true\n---\n# {path.relative_to(ROOT)}\n\n"
     if path.is_dir():
         return head + "".join(f"* `{name}`\n" for name in sorted(os.listdir(path)) if not name.startswith((".", "__")))

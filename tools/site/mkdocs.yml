@@ -80,8 +80,6 @@ nav:
       - tutorials/production.md
       - guides/roles/write.md
       - guides/roles/run.md
-      - guides/roles/change.md
-      - tutorials/rollback.md
       - tutorials/rust.md
       - tutorials/typescript.md
       - repository/examples/README.md
@@ -92,48 +90,40 @@ nav:
       - concepts/transparency.md
       - concepts/glossary.md
   - Writing apps:
-      - guides/writing/recipes.md
-      - guides/writing/own-process.md
       - guides/writing/callbacks.md
       - guides/writing/outputs.md
+      - guides/writing/stopping.md
       - guides/writing/flow-control.md
-      - guides/map.md
+      - guides/writing/tenants.md
       - guides/writing/ai-agents.md
       - guides/writing/sql.md
+      - guides/writing/recipes.md
   - Several roles:
       - guides/roles/families.md
-      - guides/roles/ai-agents-guardrail.md
       - guides/roles/replication.md
   - Running apps:
       - guides/running/applications.md
-      - guides/running/projects.md
       - guides/running/schedules.md
-      - guides/running/rewind.md
       - guides/running/observability.md
-      - guides/running/troubleshooting.md
+      - guides/running/rewind.md
   - Operations:
       - guides/operating/nodes.md
       - guides/operating/security.md
       - guides/operating/monitoring.md
       - guides/operating/backup.md
       - guides/operating/upgrades.md
-      - guides/operating/networks.md
       - guides/operating/kubernetes.md
       - repository/docker/README.md
   - Reference:
       - reference/workflows.md
-      - reference/trials.md
       - reference/python-sdk.md
-      - reference/python-values.md
-      - reference/clocks.md
       - api/python.md
       - reference/typescript-sdk.md
       - api/typescript.md
       - reference/rust-sdk.md
       - api/rust.md
-      - reference/ai-integrations.md
+      - reference/ai-support.md
       - reference/http-api.md
-      - reference/grpc.md
       - reference/cli.md
       - reference/scribble.md
       - reference/errors.md
@@ -148,6 +138,7 @@ nav:
   - Internals:
       - repository/CONTRIBUTING.md
       - repository/ARCHITECTURE.md
+      - repository/agent/wire/README.md
 
 extra:
   # The section that receives a directory's other pages.
