@@ -106,6 +106,7 @@ class RoleTask(asyncio.Task[Any]):
         """`asyncio.shield` leaves no other trace, and removes this one when its caller is cancelled."""
         maker = introspection.maker_of(fn)
         self._callbacks_left += 1
+        self.rekindle_result.is_followed |= self._callbacks_left > 1
         self.rekindle_result.is_owed |= maker in ("gather", "shield")
         self.rekindle_result.has_block_failed = introspection.failure_of_block(fn, maker) or self.rekindle_result.has_block_failed
         if maker == "shield":

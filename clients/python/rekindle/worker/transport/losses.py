@@ -15,6 +15,8 @@ class Result:
     """The steps and children that have succeeded in the task and in those that it created, until the result is taken."""
     is_owed: bool = False
     """A waiter is about to take it, or has left without it."""
+    is_followed: bool = False
+    """Some code has waited for the task, or has given it a callback."""
     has_value: bool = False
     """The task has returned something other than None."""
     has_block_failed: Callable[[], bool] | None = None
@@ -24,7 +26,8 @@ class Result:
         """A task without a value may have stored its results elsewhere, so only a failed block loses them."""
         if self.is_owed and self.has_value:
             return self.keys
-        return [key for key in self.keys if key in reversible] if self.has_block_failed and self.has_block_failed() else []
+        is_lost = self.has_block_failed() if self.has_block_failed else self.has_value and not self.is_followed
+        return [key for key in self.keys if key in reversible] if is_lost else []
 
 
 class Losses:

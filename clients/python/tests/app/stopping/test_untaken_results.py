@@ -54,6 +54,12 @@ async def take_later(provider, ctx):
     return await hotel
 
 
+async def await_in_turn(first):
+    hotel = asyncio.ensure_future(book("hotel"))
+    await first
+    await hotel
+
+
 async def take_the_finished(provider, ctx):
     tasks = [asyncio.ensure_future(call) for call in (book("hotel"), provider.do("slow"))]
     await ctx.signal("refuse")
@@ -69,11 +75,14 @@ LOSING = {
     "no value": lambda provider, ctx: asyncio.gather(book_quietly(), refuse(ctx)),
     "unfinished": lambda provider, ctx: asyncio.gather(book_and_wait(ctx), refuse(ctx)),
     "group": lambda provider, ctx: in_group(book_quietly(), refuse(ctx)),
+    "never awaited": lambda provider, ctx: await_in_turn(refuse(ctx)),
 }
 TAKING = {
     "exceptions": lambda provider, ctx: asyncio.gather(book_quietly(), refuse(ctx), return_exceptions=True),
     "group": lambda provider, ctx: in_group(book_quietly(), ctx.signal("refuse")),
     "later": take_later,
+    "in turn": lambda provider, ctx: await_in_turn(ctx.signal("refuse")),
+    "unread": lambda provider, ctx: asyncio.wait([asyncio.ensure_future(book("hotel")), asyncio.ensure_future(ctx.signal("refuse"))]),
     "wait": take_the_finished,
 }
 
