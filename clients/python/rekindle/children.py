@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple
 
 from . import codecs, flow
 from .durations import Duration, milliseconds
-from .errors import SessionCancelled, SessionError, SessionFailed, SessionTerminated, SessionTimedOut, UsageError
-from .errors import printable
+from .errors import SessionCancelled, SessionError, SessionFailed, SessionTerminated, SessionTimedOut, UsageError, printable
 from .signatures import Result
 from .worker.replay import decoding
 from .worker.steps import signatures
@@ -116,9 +115,7 @@ def request(
         if type(size) is not int or not 1 <= size < 1 << 32:
             raise UsageError(f"the size of `{family}` must be a positive integer, but is {size!r}")
     if priority is UNNAMED_PRIORITY and run.inherits_priority:
-        if run.priority is None:
-            run.link.warn_once("`inherit_priority` has no effect below feature level 11; upgrade all nodes and agents")
-        priority = run.priority or 0
+        priority = run.priority
     flow_fields = flow.child_flow(key, priority)
     content_type, parts = codecs.check_size(codecs.encode(input), "the input of a child session")
     progress = run.progress

@@ -65,7 +65,7 @@ class Request(Generic[T]):
         self._answer(("", ()), printable(str(reason)))
 
     def _answer(self, value: codecs.Encoded, error: str | None) -> None:
-        run = self._context._enter_signals("request(...).reply")
+        run = self._context._enter("request(...).reply")
         if self._is_answered:
             raise UsageError(f"the request `{self.name}` is already answered")
         self._is_answered = True
@@ -94,9 +94,7 @@ class Callback(Generic[T]):
     def __init__(
         self, context: Signals, type: Any, web: bool = False, verify: Verify | None = None, prompt: str | None = None
     ) -> None:
-        run = context._enter_signals("callback")
-        if web and not run.is_extended:
-            raise UsageError("a web callback needs feature level 7\nhint: upgrade all nodes and agents")
+        run = context._enter("callback")
         if prompt is not None and not (isinstance(prompt, str) and len(prompt) <= _PROMPT_CHARACTERS):
             raise UsageError(f"the `prompt` of a callback must be a string of at most {_PROMPT_CHARACTERS} characters")
         if verify is not None and not callable(verify):
@@ -111,21 +109,19 @@ class Callback(Generic[T]):
         self._value: Any = _UNSET
         self._prompt, self._has_timed_out = prompt, False
         self._open()
-        header = {"type": "callback", "token": self._token, "public_url": address.base}
-        run.link.write(json.dumps(header | {"key": address.key} if run.has_ledger else header))
+        run.link.write(json.dumps({"type": "callback", "token": self._token, "public_url": address.base, "key": address.key}))
 
     def _open(self) -> None:
         self._is_open = True
         self._run.checkpoint.holds += 1
-        if self._run.is_extended:
-            form = callbacks.form(self._type, self._prompt and printable(self._prompt))
-            expected = {"type": "expect", "name": self._token, "callback": True, "web": self._is_web, "form": form}
-            self._run.link.write(json.dumps(expected))
+        form = callbacks.form(self._type, self._prompt and printable(self._prompt))
+        expected = {"type": "expect", "name": self._token, "callback": True, "web": self._is_web, "form": form}
+        self._run.link.write(json.dumps(expected))
 
     def _may_reopen(self) -> bool:
         """In the journals of release 0.8.0 and earlier, a wait after a timeout has no event, because it returned at once."""
         memos, key = self._run.memos, _REOPENED + self._address.key
-        if memos.get(key) is None and not (memos.is_supported and self._run.recorded.has_passed_events):
+        if memos.get(key) is None and not self._run.recorded.has_passed_events:
             return False
         memos.put(key, "")
         return True
@@ -331,24 +327,18 @@ class Signals:
         Raises:
             PayloadError: The value cannot be encoded or exceeds 512 KiB.
         """
-        run = self._enter_signals("publish")
+        run = self._enter("publish")
         encoded = _encode(value, "the published value")
         fields = '"type":"publish","resumed":true' if run.progress.has_resumed() else '"type":"publish"'
         await run.credit.emit(fields + plain.digest_field(encoded), encoded, run.tasks.is_concurrent)
 
     def label(self, key: str, value: object) -> Awaitable[None]:
         """Sets a label by which `client.list` and `session list` find the session. Awaiting the call is optional."""
-        run, text = self._enter_signals("label"), printable(str(value))
+        run, text = self._enter("label"), printable(str(value))
         if not isinstance(key, str) or max(len(printable(key).encode()), len(text.encode())) > _LABEL_BYTES:
             raise UsageError(f"a label's key must be a string, and it and the value at most {_LABEL_BYTES} bytes each")
         run.link.write(json.dumps({"type": "label", "key": printable(key), "value": text}))
         return _Done()
-
-    def _enter_signals(self, call: str) -> RoleRun:
-        run = self._enter(call)
-        if not run.start.get("signals"):
-            raise UsageError(f"`ctx.{call}` needs feature level 6\nhint: upgrade all nodes and agents")
-        return run
 
     async def _next_signal(
         self,
@@ -361,7 +351,7 @@ class Signals:
         judge: Callable[[int, str, codecs.Body], Awaitable[tuple[int, Any] | None]] | None = None,
     ) -> tuple[int, Any] | None:
         """The number and payload of the next signal that has the type."""
-        run = self._enter_signals(call)
+        run = self._enter(call)
         label = call if call == "callback" else name
         is_saved = state is not _UNSET and await self._save_with_wait(state)
         if state is not _UNSET and not is_saved:
@@ -386,12 +376,12 @@ class Signals:
         began_ms = run.now_ms
         if run.rules.guards_edits and type not in _SCALARS:
             decoding.expect(run, f"the signal `{label}`", type)
-        if run.is_extended and call != "callback" and type not in _SCALARS:
+        if call != "callback" and type not in _SCALARS:
             run.inbox.describe(name, _type_name(type), lambda: callbacks.form(type))
         while True:
             left_ms = None if limit_ms is None else max(0, limit_ms - (run.now_ms - began_ms))
             fields = {"callback": call == "callback", "timeout_ms": left_ms, "type_name": _type_name(type)}
-            if is_saved and run.has_ledger:
+            if is_saved:
                 fields["saved"] = True
                 is_saved = False
             fields |= signatures.of_wait(run, signature, left_ms) | signatures.place(run)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 from typing import TYPE_CHECKING, Any
 
-from ..errors import UsageError
 from ..signals import Signals
 from .checkpoints import Checkpoints
 from .children import Children
@@ -58,14 +57,8 @@ class Context(Families, Messages, Children, Steps, Clock, Outputs, Checkpoints, 
 
     @property
     def priority(self) -> int:
-        """The session's priority. `priority=ctx.priority` passes it on to a child.
-
-        Raises:
-            UsageError: The cluster is below feature level 11.
-        """
-        if (priority := self._run.priority) is None:
-            raise UsageError("`ctx.priority` needs feature level 11\nhint: upgrade all nodes and agents")
-        return priority
+        """The session's priority. `priority=ctx.priority` passes it on to a child."""
+        return self._run.priority
 
     @property
     def loaded(self) -> Any:

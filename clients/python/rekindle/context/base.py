@@ -48,8 +48,7 @@ class Base:
         if isinstance(duration, datetime):
             if duration.utcoffset() is None:
                 raise UsageError(f"`ctx.{call}` needs a time zone for {duration}: set `tzinfo`, or add to `ctx.now()`")
-            if run.has_ledger:
-                date_ms = max(0, (duration - EPOCH) // timedelta(milliseconds=1))
+            date_ms = max(0, (duration - EPOCH) // timedelta(milliseconds=1))
             duration = duration - EPOCH - timedelta(milliseconds=run.now_ms)
         ms = min(max(0, math.ceil(round(seconds(duration) * 1000, 6))), _MAX_SLEEP_MS)
         timer, key = Answer(loop=run.loop), run.progress.key("sleep")

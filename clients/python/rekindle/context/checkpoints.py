@@ -52,7 +52,7 @@ class Checkpoints(Base):
 
     def _schedule_checkpoints(self, role: Role) -> None:
         self._checkpoint_every = role.checkpoint_every
-        self._run.checkpoint.precedes_effects = self._run.has_ledger and not role.is_deterministic
+        self._run.checkpoint.precedes_effects = not role.is_deterministic
         self._has_saved = False
         self._saves_every_round, self._save_again_at = role.saves_every_round, 0.0
         self._local_at = real_time.monotonic() + _LOCAL_INTERVAL

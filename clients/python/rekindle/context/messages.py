@@ -52,11 +52,9 @@ class Messages(Base):
         then `receive` the answer.
 
         Raises:
-            UsageError: The address of the HTTP API is not known, or the cluster is below feature level 10.
+            UsageError: The address of the HTTP API is not known.
         """
         run = self._enter("link", while_cancelled=False)
-        if not run.start.get("ledger", {}).get("links"):
-            raise UsageError("`ctx.link` needs feature level 10\nhint: upgrade all nodes and agents")
         if not (isinstance(to, str) and isinstance(label, str)):
             raise UsageError("the receiver and the label must be strings, as in `ctx.link(to, label, payload)`")
         encoded = codecs.check_size(plain.encode_question(payload), "the message", codecs.MESSAGE_BYTES)

@@ -30,8 +30,6 @@ class Patches(Base):
         run = self._enter("patched")
         if not (isinstance(name, str) and name.isprintable() and 0 < len(name) <= _MAX_NAME_CHARACTERS):
             raise UsageError(f"`ctx.patched` needs a name of 1 to {_MAX_NAME_CHARACTERS} characters, but got {name!r}")
-        if not run.memos.is_supported:
-            run.link.warn_once(f"patch `{name}`: it takes effect only when all nodes and agents are upgraded")
         progress = run.progress
         answer = is_patched(name, progress, run.recorded, run.memos, is_final=run.rules.keeps_patch_answers and not each)
         if not (answer or each):

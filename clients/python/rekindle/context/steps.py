@@ -201,8 +201,6 @@ class Steps(Base):
 
     async def _post(self, call: str, step: str, address: dict[str, str], body: bytes, *payload: Any) -> None:
         run = self._enter(call)
-        if not run.start.get("ledger", {}).get("posts"):
-            raise UsageError(f"`ctx.{call}` needs feature level 10\nhint: upgrade all nodes and agents")
         if not all(isinstance(it, str) and len(it) < 1 << 14 and it == printable(it) for it in address.values()):
             raise UsageError(f"`ctx.{call}` takes short strings as the id and the names, but got {address!r:.300}")
         options: dict[str, Any] = {flow.DECORATED: (None, None)}

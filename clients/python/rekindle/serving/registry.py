@@ -42,7 +42,7 @@ class Registry:
 
     @property
     def run_registration(self) -> str:
-        """Empty for `App.serve`, and below feature level 8."""
+        """Empty for `App.serve`."""
         return self._reply.registration if self._reply.is_run else ""
 
     def register(self) -> None:

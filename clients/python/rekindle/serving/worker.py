@@ -15,7 +15,7 @@ from typing import Any
 from ..app import App
 from ..client import greenlets
 from ..codecs import references
-from ..errors import ClientError, Unavailable
+from ..errors import Unavailable
 from ..worker.transport.lease import now
 from .agents import CANCEL_TIMEOUT, AgentLink
 from .embedded import EmbeddedCluster
@@ -122,12 +122,7 @@ class Worker:
             for link in self._links.values():
                 if link.refusal is not None:
                     raise link.refusal
-            try:
-                self._refresh(registry)
-            except ClientError as error:
-                # A new cluster raises its feature level when its nodes have met.
-                if error.code != "LEVEL" or now() > deadline:
-                    raise
+            self._refresh(registry)
             if now() > deadline:
                 _logger.warning("no agent has accepted this worker yet, so sessions stay queued: %s; retrying", self.problem())
                 return

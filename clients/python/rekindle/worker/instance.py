@@ -27,8 +27,7 @@ from .replay.observation import Observation, describe, log_failure
 from .replay.run import RoleRun
 from .replay.scope import current_run
 from .scope import current_instance
-from .steps import nested_limits
-from .steps import intents, timer_markers
+from .steps import intents, nested_limits, timer_markers
 from .steps.ahead import Forecast
 from .steps.readings import Readings
 from .steps.step import Step, StepTable
@@ -69,7 +68,7 @@ class Instance:
         run.reading = self._app.compensate_with or host.app.compensate_with
         run.inherits_priority = bool(self._app.inherit_priority)
         self.steps = StepTable(self._app.cancel_grace_ms)
-        if run.has_ledger and "remaining_ms" in run.start["ledger"]:
+        if "remaining_ms" in run.start["ledger"]:
             self.steps.session_deadline = time.monotonic() + run.start["ledger"]["remaining_ms"] / 1000
         run.step_requests = self.steps.pending.keys()
         self.seen = (1 if checkpoint is None else 2) + len(adopted)
@@ -272,7 +271,7 @@ class Instance:
 
     async def _live(self, input: Body, checkpoint: tuple[str, Body] | None) -> None:
         try:
-            if self.run.has_ledger and (settle := self.run.start["ledger"].get("settle")):
+            if settle := self.run.start["ledger"].get("settle"):
                 await self._settle(settle)
             result, error = await self._play(input, checkpoint)
             if self.steps.abandoned.steps and error is None and not self._stopping():
@@ -364,7 +363,7 @@ class Instance:
             self.link.report_losses()
         if self.steps.attempts.stragglers:
             await stragglers.wait(self.steps.attempts.stragglers, self._has_crashed)
-        if failure is None and self.run.is_extended and not self.run.inbox.is_empty():
+        if failure is None and not self.run.inbox.is_empty():
             await self.run.inbox.report_unread()
         self.steps.attempts.report_running()
         self.link.is_closed = True
@@ -458,8 +457,7 @@ class Instance:
         run, on_change = self.run, self._app.on_change or self._host.app.on_change
         run.pauses_on_change = (on_change or editions.implied_on_change(run.held_edition)) == "pause"
         packages.record(run)
-        if run.memos.is_supported:
-            run.progress.code = f"{run.start['ledger']['matching'].get('build', '')}/{run.resources.code}"
+        run.progress.code = f"{run.start['ledger']['matching'].get('build', '')}/{run.resources.code}"
         if run.signs and run.resources.code:
             self.link.write(f'{{"type":"memo","key":"code","value":"{run.resources.code}"}}')
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import inspect
 import marshal
 from dataclasses import dataclass
-from functools import partial
 from importlib import import_module
 from importlib.util import MAGIC_NUMBER
 from types import CellType, FunctionType
@@ -17,19 +16,17 @@ from typing import Any
 
 from .. import codecs
 from ..codecs import Body, Encoded, exact
-from ..codecs.references import name_of
 from ..errors import PayloadError
 
 MARK = ";undo="
 INCOMPLETE_MARK = ";arguments="
 """Replaces `MARK` if the description lacks values, so that only the role that replays the step can use it."""
 _MAX_BYTES = 1 << 20
-_MAX_DEPTH = 8
 
 
 @dataclass
 class LocalFunction:
-    """A lambda or nested function as release 0.3 stores it. It is written only while that release may have to read it."""
+    """A lambda or nested function in the journals and checkpoints of release 0.3."""
 
     module: str
     magic: bytes
@@ -58,16 +55,6 @@ class LocalFunction:
         return function
 
 
-def attach(outcome: Encoded, function: Any, arguments: tuple[Any, ...], keywords: dict[str, Any], trailer: bytes = b"") -> Encoded:
-    """Adds the description of a compensation to an outcome, in the form that is written below feature level 7.
-
-    Raises:
-        PayloadError: Another process could not run the compensation.
-    """
-    content_type, parts = exact.encode((for_level_6(function), arguments, keywords))
-    return attach_encoded(outcome, (content_type, [*parts, trailer]))
-
-
 def attach_encoded(outcome: Encoded, encoded: Encoded, mark: str = MARK) -> Encoded:
     """Adds a compensation's encoded function, arguments and keywords to an outcome.
 
@@ -92,30 +79,3 @@ def decode(description: Body) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
     content_type, _, body = bytes(description).partition(b"\n")
     function, arguments, keywords = exact.decode(content_type.decode(), body)
     return function, arguments, keywords
-
-
-def for_level_6(value: Any, depth: int = 0) -> Any:
-    """Returns a function in the form that workers read below feature level 7."""
-    if type(value) is partial:
-        return partial(for_level_6(value.func, depth), *value.args, **value.keywords)
-    if type(value) is not FunctionType:
-        return value
-    try:
-        name_of(value)
-    except PayloadError:
-        if depth == _MAX_DEPTH:
-            raise
-    else:
-        return value
-    try:
-        contents = [cell.cell_contents for cell in value.__closure__ or ()]
-    except ValueError:
-        raise PayloadError(f"`{value.__qualname__}` uses a variable that has no value yet") from None
-    return LocalFunction(
-        value.__globals__["__name__"],
-        MAGIC_NUMBER,
-        marshal.dumps(value.__code__),
-        value.__defaults__,
-        value.__kwdefaults__,
-        [for_level_6(content, depth + 1) for content in contents],
-    )

@@ -15,7 +15,7 @@ from ..values.residents import Residents
 def needs_digest(run: RoleRun) -> bool:
     """Whether a replay could give a call the key of another, and no signature would show it."""
     is_replay = bool(run.start.get("replay") or "recovery" in run.start)
-    return run.has_ledger and run.has_unsigned and (run.tasks.is_unordered or (run.tasks.is_concurrent and is_replay))
+    return run.has_unsigned and (run.tasks.is_unordered or (run.tasks.is_concurrent and is_replay))
 
 
 def fields(call: Call) -> str:

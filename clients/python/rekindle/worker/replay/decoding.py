@@ -75,19 +75,18 @@ def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: A
     if is_typed_message and run.memos.get(_refusal_key(what, body, identity)) is not None:
         # Release 0.6 refused 3.0 for an `int`. A role that has refused such a message does so until its session ends.
         annotated.convert_without_whole_floats(document, annotation, body)
-    if run.memos.is_supported:
-        found = shapes.find(document, value, annotation)
-        is_complete = _is_complete(run)
-        is_older = not is_complete and _was_decoded(run, what)
-        for shape in sorted(found):
-            if shape.ignored or shape.defaulted or is_older:
-                _compare(run, what, shape, signal)
-        for member in enums.members(value, annotation):
-            _compare_member(run, what, member)
-        if not (is_complete or is_older) and (found or what != INPUT):
-            run.memos.put(_COMPLETE, "", lasting=True)
-        if (what == INPUT or signal is not None) and any(shape.has_generated for shape in found):
-            _keep_defaults(run, what, f"default/{crc32(body):x}/{identity}", value, found)
+    found = shapes.find(document, value, annotation)
+    is_complete = _is_complete(run)
+    is_older = not is_complete and _was_decoded(run, what)
+    for shape in sorted(found):
+        if shape.ignored or shape.defaulted or is_older:
+            _compare(run, what, shape, signal)
+    for member in enums.members(value, annotation):
+        _compare_member(run, what, member)
+    if not (is_complete or is_older) and (found or what != INPUT):
+        run.memos.put(_COMPLETE, "", lasting=True)
+    if (what == INPUT or signal is not None) and any(shape.has_generated for shape in found):
+        _keep_defaults(run, what, f"default/{crc32(body):x}/{identity}", value, found)
     return value
 
 
@@ -164,7 +163,7 @@ def stop(run: RoleRun, what: str, error: PayloadError) -> NoReturn:
 def _hold(run: RoleRun, what: str, signal: Signal, body: Body, error: PayloadError) -> bool:
     """Pauses the session at a signal that has never decoded. Returns whether it is discarded instead."""
     key = f"{_MISTYPED}{signal.number}"
-    if not run.memos.is_supported or run.memos.get(_refusal_key(what, body, str(signal.number))) is not None:
+    if run.memos.get(_refusal_key(what, body, str(signal.number))) is not None:
         return False
     if run.memos.get(key) is not None:
         return True
@@ -211,7 +210,7 @@ def _must_decode(run: RoleRun, what: str, signal: Signal | None) -> bool:
         if run.start.get("stopping"):
             return run.progress.is_restored or _is_complete(run) or not run.recorded.is_repeated(run.progress)
         return run.cursor.has_past or run.memos.get(_DECLARED) is not None or _was_decoded(run, what)
-    if not (run.memos.is_supported and _was_decoded(run, what)):
+    if not _was_decoded(run, what):
         return False
     if _is_complete(run):
         return True
@@ -295,12 +294,11 @@ def _loss(shape: Shape, reading: str) -> FieldLost | None:
 
 
 def _remember(run: RoleRun, what: str, key: str, value: str | None) -> None:
-    if run.memos.is_supported:
-        size = sum(_ENTRY_BYTES + len(its) + len(text) for its, text in run.memos.with_prefix(_PREFIX).items())
-        if value is None or len(value) > _MAX_VALUE_BYTES or size > _MAX_BYTES:
-            key, value = _unchecked_key(what), "unchecked"
-            run.link.warn_once(f"{what} has had too many different shapes: a replay no longer checks how it decodes")
-        run.memos.put(key, value, lasting=True)
+    size = sum(_ENTRY_BYTES + len(its) + len(text) for its, text in run.memos.with_prefix(_PREFIX).items())
+    if value is None or len(value) > _MAX_VALUE_BYTES or size > _MAX_BYTES:
+        key, value = _unchecked_key(what), "unchecked"
+        run.link.warn_once(f"{what} has had too many different shapes: a replay no longer checks how it decodes")
+    run.memos.put(key, value, lasting=True)
 
 
 def _is_unchecked(run: RoleRun, what: str) -> bool:

@@ -14,7 +14,7 @@ class Lineage:
 
     def __init__(self, start: Header) -> None:
         self._start = start
-        fork = start.get("ledger", {}).get("fork")
+        fork = start["ledger"].get("fork")
         self.originals: list[Header] = [dict(original) for original in fork["originals"]] if fork else []
         """Oldest first, and empty past the line."""
 
@@ -38,7 +38,7 @@ class Lineage:
 
     def callback(self, key: str) -> tuple[str, str]:
         """The session in the URL of the callback with this key, and the text from which its token derives."""
-        ledger = self._start.get("ledger", {})
+        ledger = self._start["ledger"]
         fork = ledger.get("fork", {})
         owner = fork.get("callbacks", {}).get(key)
         execution = ledger.get("callbacks", {}).get(key)

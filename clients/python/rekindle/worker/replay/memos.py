@@ -13,14 +13,13 @@ ACCEPTED = "accepted"
 
 
 class Memos:
-    """The first value of a key stays. An agent below feature level 8 keeps none."""
+    """The first value of a key stays."""
 
-    __slots__ = ("_link", "_values", "is_supported")
+    __slots__ = ("_link", "_values")
 
-    def __init__(self, link: Link, matching: Header | None) -> None:
-        self.is_supported = matching is not None
+    def __init__(self, link: Link, matching: Header) -> None:
         self._link = link
-        self._values: dict[str, str] = (matching or {}).get("memos", {})
+        self._values: dict[str, str] = matching.get("memos", {})
 
     def get(self, key: str) -> str | None:
         """The value that an earlier instance has stored, or a lasting one of this instance."""
@@ -32,17 +31,15 @@ class Memos:
 
     def put(self, key: str, value: str, lasting: bool = False) -> None:
         """Stores a value until the role's next checkpoint or, with `lasting`, until the session ends."""
-        if self.is_supported and key not in self._values:
+        if key not in self._values:
             if lasting:
                 self._values[key] = value
             self._link.write(f'{{"type":"memo","key":{quote(key)},"value":{quote(value)},"lasting":{"true" if lasting else "false"}}}')
 
     def tell(self, key: str, value: str) -> None:
         """Sends a memo that only the agent reads, and whose value it replaces."""
-        if self.is_supported:
-            self._link.write(json.dumps({"type": "memo", "key": key, "value": value}))
+        self._link.write(json.dumps({"type": "memo", "key": key, "value": value}))
 
     def dispute(self, key: str) -> None:
         """Precedes a stopped replay. Later instances find the key if an operator accepts the change."""
-        if self.is_supported:
-            self._link.write(json.dumps({"type": "memo", "key": key, "value": ACCEPTED, "disputed": True}))
+        self._link.write(json.dumps({"type": "memo", "key": key, "value": ACCEPTED, "disputed": True}))

@@ -22,8 +22,8 @@ class Recorded:
 
     __slots__ = ("_keys", "_peer", "_sends", "answers", "is_replaying", "outputs", "postponed")
 
-    def __init__(self, matching: Header | None) -> None:
-        recorded = (matching or {}).get("recorded", {})
+    def __init__(self, matching: Header) -> None:
+        recorded = matching.get("recorded", {})
         self.is_replaying = bool(recorded)
         """The agent may be waiting to learn that the instance is blocked."""
         self.answers: int = recorded.get("answers", 0)
@@ -83,7 +83,7 @@ def is_patched(name: str, progress: Progress, recorded: Recorded, memos: Memos, 
                 return False
         elif is_final and (memos.get(_REFUSED + name) is not None or memos.get(_INHERITED) is not None):
             return False
-        elif memos.is_supported and recorded.is_repeated(progress):
+        elif recorded.is_repeated(progress):
             memos.put(key, "/".join(map(str, place)), lasting=True)
         else:
             if is_final:

@@ -19,7 +19,7 @@ def follow(run: RoleRun) -> None:
     if run.held_edition is None and run.memos.get(_MEMO) is None and _may_change(run):
         run.memos.put(_MEMO, str(calls), lasting=True)
     since = run.memos.get(_MEMO)
-    if run.link.has_stops and since is not None and calls >= int(since):
+    if since is not None and calls >= int(since):
         adopt_current(run)
 
 
@@ -39,8 +39,6 @@ def adopt_current(run: RoleRun) -> None:
 
 
 def _may_change(run: RoleRun) -> bool:
-    if not run.link.has_stops:
-        return False
     # A stop treats the role's children by the rules that the cluster has stored.
     is_quiet = not run.timers or all(timer.done() for timer in run.timers.values())
     return is_quiet and not (run.link.is_stopped or run.start.get("stopping")) and run.recorded.is_repeated(run.progress)

@@ -118,8 +118,6 @@ class Compensation(NamedTuple):
             PayloadError: Another process could not run the compensation.
         """
         trailer = snapshots.trailer(run, self.step, len(self.arguments), reading)
-        if not run.has_ledger:
-            return undo.attach(outcome, self.function, self._stored_arguments(run), self.keywords, trailer)
         packed = self.packed(run)
         content_type, parts = exact.encode((packed, (), {})) if packed.has_residents else (packed.content_type, [packed.body])
         return undo.attach_encoded(outcome, (content_type, [*parts, trailer]))
@@ -127,10 +125,9 @@ class Compensation(NamedTuple):
     def describe_storable(self, run: RoleRun, outcome: Encoded, reading: Reading | None) -> Encoded:
         """Adds the values that can be stored to the outcome, if `describe` has refused others."""
         with contextlib.suppress(PayloadError):
-            if run.memos.is_supported:
-                content_type, parts = pack_storable(self.function, self._stored_arguments(run), self.keywords)
-                parts = [*parts, snapshots.trailer(run, self.step, len(self.arguments), reading)]
-                return undo.attach_encoded(outcome, (content_type, parts), undo.INCOMPLETE_MARK)
+            content_type, parts = pack_storable(self.function, self._stored_arguments(run), self.keywords)
+            parts = [*parts, snapshots.trailer(run, self.step, len(self.arguments), reading)]
+            return undo.attach_encoded(outcome, (content_type, parts), undo.INCOMPLETE_MARK)
         return outcome
 
     def recorded_arguments(self, run: RoleRun) -> tuple[Any, ...]:
@@ -163,14 +160,15 @@ class Compensation(NamedTuple):
         try:
             exact.encode((self.function, arguments, self.keywords))
             return tuple(self._replace(arguments=arguments))[:_SAVED_FIELDS]
+        except PayloadError:
+            pass
+        try:
+            return tuple(self._replace(function=self.packed(run), arguments=(), keywords={}))[:_SAVED_FIELDS]
         except PayloadError as error:
-            problem = f"{error}; pass a top-level function, or a `functools.partial` of one"
-        if run.has_ledger:
-            try:
-                return tuple(self._replace(function=self.packed(run), arguments=(), keywords={}))[:_SAVED_FIELDS]
-            except PayloadError as error:
-                problem = f"{error}; it may use encodable values, `ctx`, `ctx.loaded` and global variables"
-        raise PayloadError(f"the compensation of step `{self.name}` cannot be saved in a checkpoint: {problem}")
+            raise PayloadError(
+                f"the compensation of step `{self.name}` cannot be saved in a checkpoint: {error}; "
+                "it may use encodable values, `ctx`, `ctx.loaded` and global variables"
+            ) from None
 
     def _stored_arguments(self, run: RoleRun) -> tuple[Any, ...]:
         if not self.arguments or self.parameters()[1]:

@@ -39,9 +39,6 @@ class Pulse:
         self._is_scheduled = False
         if (progress := self.progress) != self._sent and self._request:
             self._sent = progress
-            if self._run.start.get("ledger", {}).get("heartbeats"):
-                self._send(json.dumps({"type": "heartbeat", "request": self._request, "json": progress}))
-            else:
-                self._run.link.warn_once("a heartbeat saves no progress below feature level 10; upgrade all nodes and agents")
+            self._send(json.dumps({"type": "heartbeat", "request": self._request, "json": progress}))
         if is_last:
             self._request = 0

@@ -318,7 +318,7 @@ class Step:
         arguments = (fingerprint(call.function, call.arguments, call.keywords),) if "replica" in run.start and not body else body
         self._enter("requested", run.request("step", fields, arguments, caller))
         holdback = run.link.holdback
-        if holdback is not None and run.has_ledger and not run.tasks.is_unordered:
+        if holdback is not None and not run.tasks.is_unordered:
             holdback.amendments[self._request] = self._describe_again
 
     def _describe_again(self, header: str) -> str:
@@ -330,7 +330,7 @@ class Step:
     def _describe_call(self, has_digest: bool) -> str:
         """Returns the fields by which the agent recognises the call after a rollback."""
         call = self.call
-        fields = self._ledger_fields() if call.run.has_ledger else ""
+        fields = self._ledger_fields()
         if has_digest:
             fields += f',"digest":"{signatures.identity(call, self._signed)}"'
         if not fields:
@@ -363,9 +363,9 @@ class Step:
         request = Request(call)
         if is_exposed or request.tokens:
             fields += f',"request":"{request.digest}"' + ',"opaque":true' * request.is_opaque
-        if is_exposed and request.hidden and run.memos.is_supported:
+        if is_exposed and request.hidden:
             fields += f',"hidden":"{request.hidden}"'
-        if is_exposed and run.memos.is_supported and "[" in run.start["role"]:
+        if is_exposed and "[" in run.start["role"]:
             fields += ',"portable":true'
         if request.tokens:
             fields += f',"tokens":{json.dumps(sorted(request.tokens))}'

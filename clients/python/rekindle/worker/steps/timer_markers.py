@@ -4,7 +4,7 @@ A replay answers at once, so the call would beat the timer. The cancellation the
 the journal. The agent withholds the later answers until the replay requests that step, which it does when the same
 timer has fired again. If the replay goes another way, the agent stops it with the step's name, which holds the line.
 
-This applies where the agent records no firings: below feature level 10, in a journal that has such steps, and in roles
+This applies where the agent records no firings: in a journal that has such steps, and in roles
 that vote, are spread or are nondeterministic.
 """
 

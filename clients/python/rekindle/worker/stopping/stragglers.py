@@ -23,7 +23,6 @@ from ..transport.grant import Send
 if TYPE_CHECKING:
     from ..steps.attempt import Attempt
 
-_RELEASED_DELAYS = (0, 0.1, 0.5, 2)
 _ANSWER_SECONDS = 600
 """An agent that takes longer is lost, and the session's next agent decides."""
 _REROUTE_DELAYS = (0, 0.1, 0.2, 0.5, *[1] * 60)
@@ -51,9 +50,8 @@ class Straggler:
     def end(self, value: Any, error: BaseException | None) -> None:
         """Takes what the code returned or raised."""
         call, run = self.call, self.call.run
-        is_directed = "reference" in run.start.get("ledger", ())
         # Without the lease, another worker may already rely on the effect. Only an agent that knows of a timeout can tell.
-        if error is not None or (call.readonly and call.is_abandoned) or (self._is_cut_off() and not (is_directed and self._has_failed)):
+        if error is not None or (call.readonly and call.is_abandoned) or (self._is_cut_off() and not self._has_failed):
             self._settle()
             return
         fate = "reported as failed" if self._has_failed else "abandoned"
@@ -66,7 +64,7 @@ class Straggler:
         undo = call.compensation.bind(value)
         if run.resources.mocks is not None:
             undo = run.resources.mocks.replace(call, undo)
-        self._task = asyncio.Task(self._follow_agent(undo, value) if is_directed else self._act_alone(undo), loop=run.loop)
+        self._task = asyncio.Task(self._follow_agent(undo, value), loop=run.loop)
         self._task.add_done_callback(lambda _: self._settle())
         if self._attempt.place is not None:
             self._attempt.place.keep_for(self._task)
@@ -123,16 +121,6 @@ class Straggler:
             "content_type": encoded[0],
         }
         send(json.dumps(header), encoded[1])
-
-    async def _act_alone(self, undo: Callable[[], Any]) -> None:
-        """Below feature level 8, the agent only learns that the step needs a new idempotency key."""
-        call, run = self.call, self.call.run
-        for delay in _RELEASED_DELAYS:
-            if (error := await self._try(undo, delay, call.key + "/late" * self._has_failed, call.execution)) is None:
-                header = {"type": "log", "level": "info", "text": f"step `{call.name}` was compensated", "undone": call.key}
-                run.link.write(json.dumps(header), always=True)
-                return
-        run.link.warn(f"the late effect of step `{call.name}` remains: its compensation raised {error}")
 
     async def _try(self, undo: Callable[[], Any], delay: float, key: str, execution: str) -> str | None:
         """Returns the error of the compensation."""

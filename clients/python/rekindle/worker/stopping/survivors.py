@@ -74,7 +74,7 @@ class Survivors:
             + "; let them raise `CancelledError`, or protect a cleanup with `ctx.cleanup`",
         )
         # After a crash the role restarts, and its tasks with it.
-        for name in names if run.link.has_stops and not run.link.is_closed else ():
+        for name in names if not run.link.is_closed else ():
             run.link.write(json.dumps({"type": "omitted", "name": name.rpartition("<locals>.")[2], "error": _DROPPED}))
         for step in list(self._steps.pending.values()):
             step.is_left |= not step.call.answer.done()

@@ -37,13 +37,11 @@ class Link:
         self.is_stopped = False
         """The role knows that its session is stopping, through `stop` or `cancel`."""
         self.is_cancelled = False
-        self.has_stops = "stops" in start.get("ledger", ())
-        """The agent supports the current rules, and accepts `abandon`."""
         self.is_closed = False
         """The role's code may no longer call the agent, because the instance has failed or ended."""
         self.is_aborted = False
         self.is_gone = False
-        self.unseen_firings: int = start.get("ledger", {}).get("firings", 0)
+        self.unseen_firings: int = start["ledger"].get("firings", 0)
         """The recorded firings of timers that the role has yet to get."""
         self.holdback: Holdback | None = None
         """Exists once the role has created a task."""
@@ -94,7 +92,7 @@ class Link:
 
     def note_abandoned(self, request: int, key: str, attempt: int, grace_ms: int | None, first_request: int) -> None:
         """Reports that the caller of a step or child has stopped waiting, unless a restart is about to take that back."""
-        if not self.has_stops or self.is_closed or self.is_cancelled:
+        if self.is_closed or self.is_cancelled:
             return
         grace = "" if grace_ms is None else f',"grace_ms":{grace_ms}'
         cause = ',"interrupted":true' if self.holdback is not None and self.holdback.follows_failure else ""
@@ -114,7 +112,7 @@ class Link:
             self.losses = Losses()
 
     def _list(self, keys: list[str], fields: str) -> None:
-        for key in keys if "unreceived" in self._start.get("ledger", ()) else ():
+        for key in keys:
             self.write(f'{{"type":"unreceived","key":{quote(key)}{fields}}}')
 
     def hold_effects(self) -> Holdback:

@@ -5,7 +5,6 @@ import json
 
 import pytest
 from helpers.releases import edit, release
-
 from rekindle import codecs
 from rekindle.codecs import exact
 from rekindle.worker.host import Host
@@ -81,7 +80,7 @@ def play(monkeypatch, tmp_path):
             host.receive(1, {"type": "restore", "content_type": checkpoint[0]}, checkpoint[1])
         [(name, workflow)] = app.workflows.items()
         start = {"type": "start", "session": "s", "seed": "1", "incarnation": 1, "stable_keys": True, "now": now_ms}
-        host.receive(1, start | {"workflow": name, "role": workflow.first_role.name}, b"")
+        host.receive(1, start | {"workflow": name, "role": workflow.first_role.name, "ledger": {"matching": {}}}, b"")
         while not {"done", "failed"} & set(sent):
             text, body = await frames.get()
             header = json.loads(text)

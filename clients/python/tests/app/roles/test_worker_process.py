@@ -13,7 +13,6 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-
 from rekindle import codecs
 
 APP = """
@@ -53,8 +52,8 @@ async def failing(ctx):
     raise ValueError("broken")
 
 @app.role()
-async def looping(ctx, lambdas):
-    await ctx.step("s", int, compensate=(lambda: None) if lambdas else print)
+async def looping(ctx, is_opaque):
+    await ctx.step("s", int, compensate=lambda *, held=object() if is_opaque else "seat": held)
     await ctx.checkpoint("state")
 
 @app.role(checkpoint_every=2)
@@ -119,12 +118,14 @@ class Agent:
     def start(self, role, input=None, instance=1):
         content_type, body = codecs.join(codecs.encode(input))
         identity = {"session": "s", "generation": 1, "role": role, "incarnation": 1, "seed": "00", "now": 0}
-        self.send("start", body, instance, content_type=content_type, **identity)
+        self.send("start", body, instance, content_type=content_type, ledger={"matching": {}}, **identity)
 
     def expect(self, type):
         while True:
             _, header_length, body_length = struct.unpack(">QII", self.reader.read(16))
             header = json.loads(self.reader.read(header_length)) | {"body": self.reader.read(body_length)}
+            if header["type"] == "memo":
+                continue
             if header["type"] != "idle" or type in ("idle", None):
                 assert type in (header["type"], None), header
                 return header
@@ -220,12 +221,12 @@ def test_a_failure_is_reported_after_running_steps_and_logs_reach_the_agent(agen
     assert agent.expect("failed") == failed
 
 
-@pytest.mark.parametrize("lambdas", [False, True])
-def test_a_checkpoint_needs_importable_compensations(agent, lambdas):
-    agent.start("looping", lambdas)
+@pytest.mark.parametrize("is_opaque", [False, True])
+def test_a_checkpoint_needs_compensations_that_can_be_saved(agent, is_opaque):
+    agent.start("looping", is_opaque)
     agent.send("due")
     agent.send("result", request=agent.expect("step")["request"], outcome="ok", order=1)
-    if lambdas:
+    if is_opaque:
         assert "compensation of step `s` cannot be saved" in agent.expect("failed")["error"]
     else:
         agent.expect("checkpoint")

@@ -2,10 +2,11 @@
 
 import importlib.util
 import itertools
+import marshal
 import sys
+from importlib.util import MAGIC_NUMBER
 
 import pytest
-
 from rekindle import PayloadError
 from rekindle.codecs import exact, functions, join
 from rekindle.worker import undo
@@ -81,9 +82,15 @@ def test_every_version_of_python_writes_the_same_reference(load):
     assert digests == ["582fad39", "076af688", "08436982", "f0746ce9", "8f13df67"]
 
 
-def test_the_bytecode_of_an_earlier_release_runs_only_under_its_version(load):
-    stored = exact.decode(*join(exact.encode(undo.for_level_6(load(SOURCE).role("t")[1]))))
-    assert stored("x") == RESULTS[1]
+def test_the_bytecode_of_an_earlier_release_runs_only_under_its_version():
+    prefix = "released "
+
+    def release(seat):
+        return prefix + seat
+
+    written = undo.LocalFunction(__name__, MAGIC_NUMBER, marshal.dumps(release.__code__), None, None, [prefix])
+    stored = exact.decode(*join(exact.encode(written)))
+    assert stored("x") == "released x"
     stored.magic = b"else"
     with pytest.raises(PayloadError, match="another version of Python"):
         stored("x")

@@ -7,10 +7,10 @@ from datetime import date
 from decimal import Decimal
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pydantic
 import pytest
-
 import rekindle
 from rekindle import editions
 from rekindle.worker.replay.memos import Memos
@@ -32,7 +32,7 @@ GATEWAYS = [Gateway("a"), Gateway("b")]
 
 
 def sign(function, *arguments, varies=(), **keywords):
-    run = SimpleNamespace(rules=editions.EARLIER, context=object(), loaded=None, pauses_on_change=False, memos=Memos(None, None))
+    run = SimpleNamespace(rules=editions.EARLIER, context=object(), loaded=None, pauses_on_change=False, memos=Memos(Mock(), {}))
     run.role, run.tasks = SimpleNamespace(function=sign), SimpleNamespace(is_concurrent=False)
     call = SimpleNamespace(run=run, function=function, arguments=arguments, keywords=keywords)
     call.varies, call.is_declared, call.is_untracked = varies, False, False

@@ -3,21 +3,22 @@
 import json
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
-from helpers import samples
-
 from rekindle import editions
 from rekindle.worker.replay.memos import Memos
 from rekindle.worker.steps import signatures
 from rekindle.worker.steps.call import Call
 from rekindle.worker.steps.requests import Request
 
+from helpers import samples
+
 RELEASED = json.loads(Path(__file__).with_name("released_digests.json").read_text("utf-8"))
 
 
 def call(name: str, edition: int) -> Call:
-    run = SimpleNamespace(rules=editions.CURRENT if edition == 3 else editions.EARLIER, context=object(), loaded=None, pauses_on_change=False, memos=Memos(None, None))
+    run = SimpleNamespace(rules=editions.CURRENT if edition == 3 else editions.EARLIER, context=object(), loaded=None, pauses_on_change=False, memos=Memos(Mock(), {}))
     run.role, run.tasks = SimpleNamespace(function=samples.pay), SimpleNamespace(is_concurrent=False)
     run.tokens, run.start = (), {}
     call = SimpleNamespace(run=run, function=samples.ship, arguments=(samples.VALUES[name](),), keywords={})

@@ -13,6 +13,7 @@ from decimal import Decimal
 from random import Random
 from types import SimpleNamespace
 from typing import Any, NamedTuple
+from unittest.mock import Mock
 
 import pydantic
 import pytest
@@ -97,7 +98,7 @@ def pay(order: Any) -> None: ...
 
 
 def sign(value: Any) -> dict[str, int]:
-    run = SimpleNamespace(rules=editions.CURRENT, context=object(), loaded=None, pauses_on_change=True, memos=Memos(None, None))
+    run = SimpleNamespace(rules=editions.CURRENT, context=object(), loaded=None, pauses_on_change=True, memos=Memos(Mock(), {}))
     run.role, run.tasks = SimpleNamespace(function=sign), SimpleNamespace(is_concurrent=False)
     call = SimpleNamespace(run=run, function=pay, arguments=(value,), keywords={}, varies=())
     call.is_declared, call.is_untracked, call.has_small_arguments = True, False, leaves.are_small((value,))

@@ -20,7 +20,7 @@ class Uuids:
         self.last = last
         """The highest number so far. A restored role repeats some lower ones."""
         self._link = link
-        self._ledger: Header = start.get("ledger", {})
+        self._ledger: Header = start["ledger"]
         self._renewals: list[tuple[int, str]] = list(self._ledger.get("uuids", {}).get("renewals", ()))
         self._borrowed: int | None = self._ledger.get("uuids", {}).get("borrowed")
         self._moment: Moment | None = None
@@ -44,5 +44,4 @@ class Uuids:
         self._moment = None
 
     def _report(self, **fields: int) -> None:
-        if "matching" in self._ledger:
-            self._link.write(json.dumps({"type": "drawn", **fields}))
+        self._link.write(json.dumps({"type": "drawn", **fields}))
