@@ -261,6 +261,9 @@ def _is_internal(future: Any, siblings: Collection[Any]) -> bool:
 def _frames(task: Any) -> Iterator[FrameType]:
     """The frames of a suspended task, outermost first."""
     coroutine = task.get_coro()
-    while (frame := getattr(coroutine, "cr_frame", None)) is not None:
+    while (frame := getattr(coroutine, "cr_frame", None) or getattr(coroutine, "ag_frame", None)) is not None:
         yield frame
-        coroutine = coroutine.cr_await
+        coroutine = coroutine.cr_await if hasattr(coroutine, "cr_await") else coroutine.ag_await
+        if frame.f_globals.get("__name__") == "contextlib" and not hasattr(coroutine, "cr_frame"):
+            # What `asynccontextmanager` awaits does not show its generator.
+            coroutine = getattr(frame.f_locals.get("self"), "gen", None)

@@ -4,11 +4,10 @@ import asyncio
 import contextlib
 import threading
 import time
-import uuid
 from asyncio import wait_for
 
 import pytest
-from helpers.journals import write_edition
+from helpers import old_levels
 
 import rekindle
 from rekindle import testing
@@ -336,24 +335,15 @@ def test_a_withdrawn_wait_listens_again(provider, options):
     assert paid.is_set()
 
 
-def test_a_journal_of_level_9_never_replays_a_withdrawal_as_a_timeout(monkeypatch, tmp_path):
-    write_edition(monkeypatch, 1)
-
-    def settle(handle, paid):
-        def is_settled(info):
-            return paid.is_set() or (info.recoveries and (info.questions or info.status == "paused"))
-
-        return until(lambda: is_settled(info := handle.status()) and info)
-
-    with Cluster(tmp_path, nodes=1, node_flags=["--highest-level=9"]) as cluster:
-        cluster.wait_for_agent()
-        for options in ({}, {"timeout": NEVER}):
-            app, paid = rekindle.App(f"old-{uuid.uuid4().hex}"), threading.Event()
-            refund = define_refund(app, paid.set, options)
-            with app.serve(endpoints=cluster.endpoints) as client:
-                info = settle(client.start(refund), paid)
-            assert not paid.is_set()
-            assert info.questions or "whether that wait has timed out or was cancelled" in info.reason
+def test_a_journal_of_level_9_never_replays_a_withdrawal_as_a_timeout(tmp_path):
+    paid = threading.Event()
+    app = old_levels.refund_app(paid.set, crashes=False)
+    with Cluster(tmp_path, nodes=1, snapshot=old_levels.unpack_backup(tmp_path)) as cluster, app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.session("withdrawn")
+        handle.resume()
+        info = until(lambda: ((info := handle.status()).status == "paused" or paid.is_set()) and info)
+    assert not paid.is_set()
+    assert "whether that wait has timed out or was cancelled" in info.reason
 
 
 @pytest.mark.parametrize("ending", ["timer", "failure", "exception", "stop"])
@@ -613,3 +603,23 @@ def test_a_cleanup_in_a_task_group_of_anyio_ends(provider):
         handle.send("won")
         assert provider.end(handle) == ("completed", [])
     assert provider.effects == ["lock", "unlock"]
+
+
+@pytest.mark.skipif(not hasattr(asyncio, "TaskGroup"), reason="Python 3.11")
+def test_a_role_that_waits_in_its_own_context_manager_is_evicted(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    @contextlib.asynccontextmanager
+    async def background():
+        async with asyncio.TaskGroup() as group:
+            yield group
+
+    @provider.app.workflow
+    async def flow(ctx):
+        runs.append(ctx.incarnation)
+        async with background() as group:
+            group.create_task(ctx.signal("end"))
+
+    with provider.serve() as client:
+        assert replay(provider, client.start(flow)) == ("completed", [])
+    assert len(runs) == 2
