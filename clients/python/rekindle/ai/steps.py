@@ -17,6 +17,7 @@ from ..worker.replay.scope import current_run
 from ..worker.scope import current_instance, role_context
 from ..worker.steps import current_attempt, signatures
 from ..worker.steps.holds import Hold
+from ..worker.steps.misses import cause_of
 from ..worker.values import previews
 from . import state as states
 from .failures import AttemptFailed, RecordedRetry, is_transient
@@ -56,6 +57,19 @@ class Effect(NamedTuple):
     subject: str
     declaration: str
     covers: Callable[[BaseException], bool] = lambda error: isinstance(error, OutcomeUnknown)
+
+
+class _LostReply(BaseException):
+    """Carries an error past the handlers of a framework, which catch an `Exception` and show it to the model."""
+
+    def __init__(self, error: BaseException) -> None:
+        self.error = error
+
+
+def stop_if_lost(error: BaseException) -> None:
+    """Ends the running step with a tool's error, if the tool may have acted."""
+    if isinstance(error, Exception) and cause_of(error) == "unsure":
+        raise _LostReply(error)
 
 
 def check_options(options: object, owner: str, has_lookup: bool = True) -> Options:
@@ -177,7 +191,7 @@ async def run(
     # The arguments are prompts, or follow from recorded replies.
     keywords[flow.VARIES] = signatures.ALL
     if effect is not None:
-        keywords[flow.HOLD] = Hold(effect.subject, effect.declaration, call.supply, effect.covers)
+        keywords[flow.HOLD] = Hold(effect.subject, effect.declaration, call.supply, lambda error: call.has_lost_reply or effect.covers(error))
     # A model with tools of its own may have effects, which `"idempotent": False` declares.
     if (readonly := keywords.pop("readonly", False)) and options.get("idempotent"):
         keywords[flow.READONLY] = readonly
@@ -233,6 +247,8 @@ class _Call(previews.Described):
         self._recorder = recorder
         self.has_run = False
         """The next record is that of an attempt in this process."""
+        self.has_lost_reply = False
+        """`stop_if_lost` has ended the last attempt."""
 
     def describe(self, preview: Preview, argument: Any) -> None:
         self._preview, self._start_preview = preview, _shown(preview.start, argument)
@@ -260,6 +276,15 @@ class _Call(previews.Described):
         _supplied.set((value,))
         return await self.look_up(argument)
 
+    async def _run(self, body: Body) -> Any:
+        self.has_lost_reply = False
+        try:
+            return await body()
+        except _LostReply as lost:
+            self.has_lost_reply = True
+            error = lost.error
+        raise error
+
     async def _record(self, body: Body) -> Any:
         attempt = current_attempt.get()
         assert attempt is not None
@@ -267,7 +292,7 @@ class _Call(previews.Described):
         self.has_run = True
         self._state.begin()
         try:
-            result = await body()
+            result = await self._run(body)
         except Exception as error:
             if body is self._lookup and isinstance(error, NotExecuted):
                 raise

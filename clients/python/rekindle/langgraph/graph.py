@@ -12,6 +12,7 @@ from uuid import uuid4
 
 from langchain_core.messages import AIMessage, ToolMessage
 from langchain_core.runnables import Runnable, RunnableConfig
+from langchain_core.tools.base import BaseTool, ToolException, _handle_tool_error
 from langgraph._internal._config import patch_configurable
 from langgraph._internal._constants import CONF, CONFIG_KEY_READ, CONFIG_KEY_RUNTIME, CONFIG_KEY_SEND, RESUME
 from langgraph._internal._runnable import RunnableSeq
@@ -240,8 +241,24 @@ class _Node:
         if not isinstance(bound, ToolNode):
             return None
         tools = copy.copy(bound)
-        vars(tools).update(afunc=tools._afunc, _arun_one=partial(self._call_tool, bound))
+        guarded = copy.copy(bound)
+        guarded._tools_by_name = {name: self._guard(tool) for name, tool in bound.tools_by_name.items()}
+        vars(tools).update(afunc=tools._afunc, _arun_one=partial(self._call_tool, guarded))
         return tools
+
+    def _guard(self, tool: BaseTool) -> BaseTool:
+        """No callback sees the errors that a tool handles by itself."""
+
+        def handle(error: ToolException) -> Any:
+            steps.stop_if_lost(error)
+            return _handle_tool_error(error, flag=tool.handle_tool_error or None)
+
+        is_guarded = tool.handle_tool_error and not self._tool_options(tool.name).get("idempotent")
+        return tool.model_copy(update={"handle_tool_error": handle}) if is_guarded else tool
+
+    def _tool_options(self, name: str) -> Options:
+        settings = self._settings
+        return {**settings.tool_step, **settings.nodes.get(self._name, {}), **settings.tools.get(name, {})}
 
     def _writing(self, runnable: Runnable[Any, Any], is_step: bool) -> Runnable[Any, Any]:
         async def write(input: Any, config: RunnableConfig) -> Any:
@@ -297,10 +314,10 @@ class _Node:
                 found = ToolMessage(content, name=name, tool_call_id=call["id"])
             return _with_id(found)
 
-        name, settings = call["name"], self._settings
-        options = {**settings.tool_step, **settings.nodes.get(self._name, {}), **settings.tools.get(name, {})}
+        name = call["name"]
+        options = self._tool_options(name)
         try:
-            task = Task(f"tool.{name}:{call['id']}", invoke, runtime.config, settings, options, None, tool=name)
+            task = Task(f"tool.{name}:{call['id']}", invoke, runtime.config, self._settings, options, None, tool=name)
             return await task.run(call["args"], look_up)
         except OutcomeUnknown:
             ctx = role_context()

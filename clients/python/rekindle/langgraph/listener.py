@@ -18,16 +18,19 @@ T = TypeVar("T")
 
 
 class Listener(BaseCallbackHandler):
-    """Collects tokens, errors and usage. `on_tool` gets the name and the metadata of each tool that starts."""
+    """Collects tokens, errors and usage. `on_tool` gets the name and the metadata of each tool that starts, and returns whether
+    a lost reply in it has to end the step.
+    """
 
     run_inline = True
 
-    def __init__(self, on_tool: Callable[[str, dict[str, Any]], None]) -> None:
+    def __init__(self, on_tool: Callable[[str, dict[str, Any]], bool]) -> None:
         self.errors: list[BaseException] = []
         self.usage: list[tuple[str | None, Any]] = []
         self.last_call: tuple[list[BaseMessage], AIMessage] | None = None
         self._prompts: dict[UUID, list[BaseMessage]] = {}
         self._on_tool = on_tool
+        self._guarded_tools: set[UUID] = set()
         self._loop = asyncio.get_running_loop()
         self._tokens: asyncio.Queue[str | None] = asyncio.Queue()
 
@@ -48,8 +51,13 @@ class Listener(BaseCallbackHandler):
     def on_llm_error(self, error: BaseException, **_: Any) -> None:
         self.errors.append(error)
 
-    def on_tool_start(self, serialized: dict[str, Any], input_str: str, **details: Any) -> None:
-        self._on_tool(serialized.get("name", ""), details.get("metadata") or {})
+    def on_tool_start(self, serialized: dict[str, Any], input_str: str, *, run_id: UUID, **details: Any) -> None:
+        if self._on_tool(serialized.get("name", ""), details.get("metadata") or {}):
+            self._guarded_tools.add(run_id)
+
+    def on_tool_error(self, error: BaseException, *, run_id: UUID, **_: Any) -> None:
+        if run_id in self._guarded_tools:
+            steps.stop_if_lost(error)
 
     def end_step(self) -> None:
         """Makes `publish` return after the tokens so far."""

@@ -31,7 +31,7 @@ from .policies import Body
 from .timeline import TaskPreview
 
 UNDECLARED = "undeclared"
-"""The option of a node that runs again after a transient error of its model, but not after a crash."""
+"""The option of a node that records the checkpoints of the graphs that it invokes, but never runs again by itself."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -81,6 +81,7 @@ class Task(steps.Recorder):
         self._settings = settings
         self._options = {key: value for key, value in options.items() if key != UNDECLARED}
         self._is_undeclared = bool(options.get(UNDECLARED))
+        self._tool = tool
         self._effect = _effect("tool", tool) if tool else _effect("node", name)
         self._handlers = get_async_callback_manager_for_config(config).handlers
         self._checkpoints = nested.Checkpoints(name, config, _own_namespace(name, config))
@@ -145,9 +146,9 @@ class Task(steps.Recorder):
 
     async def _request(self, argument: Any, lookup: Body) -> Any:
         options = self._next_options()
-        self._is_idempotent = bool(options.get("idempotent"))
         if self._is_undeclared:
             options = {**options, "idempotent": False}
+        self._is_idempotent = bool(options.get("idempotent"))
         pending = [tool for tool in self._pending_tools() if not self._may_repeat(tool)]
         effect = _effect("tool", pending[0]) if pending and not self._is_undeclared else self._effect
         context, find = self._config[CONF][keys.CONFIG_KEY_RUNTIME].context, partial(self._look_up, lookup)
@@ -339,13 +340,25 @@ class Task(steps.Recorder):
 
     def _is_transient_model_error(self, error: Exception) -> bool:
         """Other errors are for the node's own `RetryPolicy`."""
-        return any(error is it for it in self._listener.errors) and is_transient(error)
+        is_retried = any(error is it for it in self._listener.errors) and is_transient(error)
+        if is_retried and self._is_undeclared:
+            steps.warn(f"node `{self._name}` is not retried after its model's error: declare it `readonly` or `idempotent` in `durable`")
+        return is_retried and not self._is_undeclared
 
-    def _check_tool(self, tool: str, metadata: dict[str, Any]) -> None:
-        own, namespace = self._config["metadata"], metadata.get("langgraph_checkpoint_ns", "")
-        if namespace == own.get("langgraph_checkpoint_ns") or not self._is_idempotent or self._may_repeat(tool):
-            return
-        problem = f"a {'retry' if self._is_undeclared else 'crash'} would repeat the tool `{tool}` of a graph that `{self._name}` invokes"
+    def _check_tool(self, tool: str, metadata: dict[str, Any]) -> bool:
+        """Returns whether a model would see the error of a tool that must not run twice."""
+        namespace = metadata.get("langgraph_checkpoint_ns", "")
+        if namespace == self._config["metadata"].get("langgraph_checkpoint_ns"):
+            return tool == self._tool and not self._is_idempotent
+        if self._may_repeat(tool):
+            return False
+        if self._is_idempotent:
+            self._check_repetition(tool, namespace)
+        return True
+
+    def _check_repetition(self, tool: str, namespace: str) -> None:
+        own = self._config["metadata"]
+        problem = f"a crash would repeat the tool `{tool}` of a graph that `{self._name}` invokes"
         remedy = "declare whether the node or the tool is `idempotent` in `durable`"
         is_recorded = self._gate.is_enabled and namespace.rpartition("|")[0] in self._checkpoints.pending_tools
         attempt = current_attempt.get()

@@ -20,6 +20,7 @@ from pydantic_ai.durable_exec import (
 )
 from pydantic_ai.durable_exec._toolset import wrap_tool_call_result
 from pydantic_ai.exceptions import ToolFailed
+from pydantic_ai.toolsets.function import FunctionToolsetTool
 from pydantic_ai.usage import RunUsage
 from pydantic_core import to_jsonable_python
 
@@ -57,10 +58,25 @@ class _ToolCall(steps.Recorder, Preview):
         before, ctx.usage = copy.copy(ctx.usage), copy.copy(ctx.usage)
         try:
             with durable_unit_scope():
-                result = await self._operation.handler(dataclasses.replace(self._params, ctx=ctx))
+                result = await self._operation.handler(dataclasses.replace(self._params, ctx=ctx, **self._guarded_tool()))
                 return self._operation.result_codec.dump(result)
         finally:
             self._used.incr(ctx.usage - before)
+
+    def _guarded_tool(self) -> dict[str, Any]:
+        """Pydantic AI turns `ModelRetry` and `ToolFailed` into results, whatever has caused them."""
+        tool = getattr(self._params, "tool", None)
+        if not isinstance(tool, FunctionToolsetTool) or self._options.get("idempotent"):
+            return {}
+
+        async def call(*arguments: Any) -> Any:
+            try:
+                return await tool.call_func(*arguments)
+            except Exception as error:
+                steps.stop_if_lost(error)
+                raise
+
+        return {"tool": dataclasses.replace(tool, call_func=call)}
 
     async def look_up(self) -> object:
         result = await wrap_tool_call_result(steps.look_up(self._options, **self._params.tool_args))

@@ -163,7 +163,7 @@ async def node_lookup(world):
 @features.add()
 async def stream_error(world):
     """A server error inside a model's stream, which is retried."""
-    graph = build(world, agent(world, payment(world), streaming=True))
+    graph = build(world, agent(world, payment(world), streaming=True), {"nodes": {"think": {"readonly": True}}})
     return await world.with_failing_stream(lambda: chat(world, graph))
 
 

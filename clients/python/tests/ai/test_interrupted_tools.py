@@ -6,13 +6,15 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import agents
+import openai
 import pydantic_ai
 import pytest
 from features_langgraph import chain
+from langchain_core.tools import StructuredTool, ToolException
 from langchain_openai import ChatOpenAI
 from langgraph.graph import MessagesState
 from langgraph.prebuilt import ToolNode, create_react_agent
-from mock_model import MockModel
+from mock_model import MockModel, Reply
 from sessions import Sessions
 from support import calling, workflow
 
@@ -120,15 +122,73 @@ def test_the_model_call_of_a_prebuilt_agent_runs_again(sessions: Sessions, model
     assert crash_in(sessions, workflow(ask), "agent") == 2
 
 
-def test_a_lost_reply_in_a_tool_does_not_reach_the_model(sessions: Sessions, model: MockModel) -> None:
-    def refund() -> str:
-        """Refunds."""
-        raise ConnectionResetError
+def handling_agent(refund: Tool) -> Any:
+    return create_react_agent(ChatOpenAI(model="mock"), ToolNode([refund], handle_tool_errors=True))
 
-    model.script = calling(("refund", {}), ("refund", {}))
-    with pytest.raises(rekindle.SessionPaused, match="tool `refund` was interrupted"):
-        sessions.run(workflow(lambda ctx: openai_tool(refund, {})))
+
+async def handling_node(refund: Tool, options: Options) -> Any:
+    return await durable(handling_agent(refund), tools={"refund": options}).ainvoke({"messages": ["go"]})
+
+
+async def handling_tool(refund: Tool, options: Options) -> Any:
+    agent = create_react_agent(ChatOpenAI(model="mock"), [StructuredTool.from_function(refund, handle_tool_error=True)])
+    return await durable(agent, tools={"refund": options}).ainvoke({"messages": ["go"]})
+
+
+async def invoked_agent(refund: Tool, options: Options) -> Any:
+    agent = handling_agent(refund)
+    graph = chain(lambda state: agent.invoke(state), state=MessagesState).compile()
+    return await durable(graph, tools={"refund": options}).ainvoke({"messages": ["go"]})
+
+
+@pytest.mark.filterwarnings("ignore:create_react_agent")
+@pytest.mark.parametrize(
+    ("run", "handled"),
+    [
+        (openai_tool, RuntimeError),
+        (handling_node, RuntimeError),
+        (handling_tool, ToolException),
+        (invoked_agent, RuntimeError),
+        (pydantic_tool, pydantic_ai.ModelRetry),
+        (pydantic_tool, pydantic_ai.exceptions.ToolFailed),
+    ],
+)
+def test_only_a_repeatable_tool_tells_the_model_of_a_lost_reply(sessions: Sessions, model: MockModel, run: Any, handled: Any) -> None:
+    def count_requests(cause: Exception, options: Options) -> int:
+        def refund() -> str:
+            """Refunds."""
+            raise handled("the refund failed") from cause
+
+        async def main(ctx: rekindle.Context) -> None:
+            await run(refund, options)
+
+        model.requests.clear()
+        sessions.run(workflow(main))
+        return len(model.requests)
+
+    model.script = calling(("refund", {}))
+    assert count_requests(ConnectionRefusedError(), {}) == count_requests(ConnectionResetError(), {"idempotent": True}) == 2
+    with pytest.raises(rekindle.SessionPaused, match="was interrupted"):
+        count_requests(ConnectionResetError(), {})
     assert len(model.requests) == 1
+
+
+@pytest.mark.parametrize(("options", "runs"), [({}, 1), ({"idempotent": True}, 2)])
+def test_a_rate_limit_repeats_only_a_declared_node(model: MockModel, options: Options, runs: int) -> None:
+    replies = [Reply("slow down", status=429), Reply("done")]
+    refunds = list[None]()
+
+    def refund_and_explain() -> str:
+        refunds.append(None)
+        return ChatOpenAI(model="mock", max_retries=0).invoke("explain").text
+
+    async def main(ctx: rekindle.Context) -> None:
+        with contextlib.suppress(openai.RateLimitError):
+            await node(refund_and_explain, options)
+
+    model.script = lambda request: replies.pop(0)
+    rekindle.testing.run(workflow(main))
+    assert len(refunds) == runs
 
 
 def test_a_crash_in_a_hand_off_pauses_only_if_it_has_a_callback(sessions: Sessions, model: MockModel) -> None:
