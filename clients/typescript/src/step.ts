@@ -5,6 +5,7 @@ import { PayloadError, UsageError } from "./errors.js";
 import type { Current } from "./hooks.js";
 import type { Parser } from "./parser.js";
 import { type Declaration, attempts, bind, bindLookup, declareStep } from "./worker/steps/declarations.js";
+import { follow } from "./worker/steps/losses.js";
 import { scope } from "./worker/steps/scope.js";
 import { checkVaries } from "./worker/steps/signing.js";
 
@@ -38,22 +39,27 @@ export function step<Arguments extends unknown[], Result>(
   checkVaries(name, options.varies);
   const declaration = { name, run, lookup, options } as Declaration;
   declareStep(declaration);
-  const call = async (...values: Arguments): Promise<Result> => {
+  const callPlainly = async (values: Arguments): Promise<Result> => {
     const current = scope.getStore();
-    const context = current?.attempt === undefined ? current?.instance.context : undefined;
-    if (context === undefined) {
-      if (options.limit !== undefined) current?.attempt?.checkNested(name, options.limit);
-      const mock = current?.instance.environment.mock?.({ kind: "nested", step: name, declaration, values: () => values });
-      return mock ? (mock() as Result) : run(...values);
-    }
+    if (options.limit !== undefined) current?.attempt?.checkNested(name, options.limit);
+    const mock = current?.instance.environment.mock?.({ kind: "nested", step: name, declaration, values: () => values });
+    return mock ? (mock() as Result) : run(...values);
+  };
+  const call = (...values: Arguments): Promise<Result> => {
+    const current = scope.getStore();
+    if (current?.instance.context === undefined || current.attempt !== undefined) return callPlainly(values);
     const unknown = bindLookup(declaration, values) as StepFunction<Result> | undefined;
-    return context.step(name, bind(declaration, values) as StepFunction<Result>, { ...options, unknown });
+    const ofStep = current.instance.context.step(name, bind(declaration, values) as StepFunction<Result>, { ...options, unknown });
+    // The ticks of this wrapper decide the order of concurrent calls, which a replay has to repeat.
+    const result = (async () => ofStep)();
+    follow(current.instance, result, ofStep);
+    return result;
   };
   declarationOf.set(call, declaration);
   return Object.defineProperty(call, "name", { value: name });
 }
 
-/** Inside a function of `step`: a UUID that is the same in every attempt and after every crash. Otherwise `undefined`. */
+/** Inside a step: a UUID that is the same in every attempt and after every crash. Otherwise `undefined`. */
 export function idempotencyKey(): string | undefined {
   return attempts.getStore()?.idempotencyKey;
 }

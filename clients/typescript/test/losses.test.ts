@@ -4,9 +4,10 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type AddressInfo, type Socket, createServer } from "node:net";
 
-import { App, type Context, TerminalError } from "../src/index.js";
+import { App, type Context, TerminalError, idempotencyKey, step } from "../src/index.js";
 import { causeOf } from "../src/worker/steps/misses.js";
-import { Agent, type Frame } from "./agent.js";
+import type { Matching } from "../src/worker/transport/frames.js";
+import { Agent, type Frame, only } from "./agent.js";
 import { test } from "./limit.js";
 
 /** Returns the error of a request to a server that refuses, or that handles its first bytes in this way. */
@@ -46,21 +47,38 @@ async function refuse(ctx: Context): Promise<never> {
   throw new Error("sold out");
 }
 
+const charge = step("charge", (cents: number) => cents, { compensate: () => undefined });
+
 function ignore(): void {
   return undefined;
 }
 
 /** Answers the steps in this order, and returns the names of those whose results the role has reported as untaken. */
 async function untaken(order: string, run: (ctx: Context) => Promise<unknown>): Promise<string[]> {
-  const agent = new Agent(new App("test").role("a", run));
-  const frames: Frame[] = [...(await agent.start({ ledger: { extended: true, stops: true, unreceived: true, matching: {} } }))];
-  for (const [at, name] of order.split(" ").entries()) {
-    const step = frames.find((frame) => frame.type === "step" && frame.name === name);
-    assert.ok(step?.type === "step", `\`${name}\` was not requested`);
-    frames.push(...(await agent.send({ type: "result", request: step.request, outcome: "ok", order: at + 1, now: 1 })));
-  }
+  const frames = await play(order, run);
   assert.ok(frames.some((frame) => frame.type === "done"));
   return frames.flatMap((frame) => (frame.type === "unreceived" ? [frame.key.split("/")[2] ?? ""] : [])).sort();
+}
+
+/** Answers the oldest open step of each name in turn, or the latest timer for `sleep`. */
+async function play(order: string, run: (ctx: Context) => Promise<unknown>, matching: Matching = {}): Promise<Frame[]> {
+  const agent = new Agent(new App("test").role("a", run));
+  const frames: Frame[] = [...(await agent.start({ ledger: { extended: true, stops: true, unreceived: true, matching } }))];
+  const answered = new Set<Frame>();
+  for (const [at, name] of order.split(" ").entries()) {
+    const call = name === "sleep"
+      ? frames.filter((frame) => frame.type === "sleep").at(-1)
+      : frames.find((frame) => frame.type === "step" && frame.name === name && !answered.has(frame));
+    assert.ok(call?.type === "step" || call?.type === "sleep", `\`${name}\` was not requested`);
+    answered.add(call);
+    const { request } = call;
+    frames.push(...(await agent.send(call.type === "sleep" ? { type: "fired", request, now: 1 } : { type: "result", request, outcome: "ok", order: at + 1, now: 1 })));
+  }
+  return frames;
+}
+
+function steps(frames: Frame[]): string {
+  return frames.flatMap((frame) => (frame.type === "step" ? [frame.name] : [])).join(" ");
 }
 
 test("the bookings beside the rejected member of Promise.all are reported, and later ones are not", async () => {
@@ -105,4 +123,98 @@ test("a role that takes the results reports nothing", async () => {
     await Promise.all(running);
   };
   assert.deepEqual(await untaken("a b pause c", pool), []);
+});
+
+test("a booking that the role never awaits is reported", async () => {
+  const run = async (ctx: Context): Promise<void> => {
+    const hotel = book(ctx, "hotel");
+    const payment = charge(1);
+    await refuse(ctx).then(() => Promise.all([hotel, payment]), ignore);
+  };
+  assert.deepEqual(await untaken("hotel charge refuse", run), ["charge", "hotel"]);
+});
+
+test("a success is reported with a call that its failed Promise.all has left open", async () => {
+  const run = async (ctx: Context): Promise<void> => {
+    const mail = (name: string): Promise<void> => ctx.step(name, ignore, { args: [] });
+    await mail("before");
+    await Promise.all([mail("slow"), mail("sent").then(() => refuse(ctx))]).catch(ignore);
+    await mail("after");
+  };
+  assert.deepEqual(await untaken("before sent refuse after slow", run), ["refuse", "sent"]);
+  assert.deepEqual(await untaken("before sent refuse slow after", run), []);
+});
+
+function retrying(call: (ctx: Context, round: number) => Promise<unknown>): (ctx: Context) => Promise<void> {
+  return async (ctx) => {
+    for (const round of [1, 2]) {
+      const isLate = (await Promise.race([call(ctx, round), ctx.sleep(5).then(() => "late")])) === "late";
+      if (!isLate) return;
+    }
+  };
+}
+
+test("a retry after a timer has won its race waits for the first call", async () => {
+  const run = retrying(() => charge(1));
+  assert.equal(steps(await play("sleep charge", run)), "charge");
+  assert.deepEqual(await untaken("sleep charge", run), []);
+  assert.deepEqual(await untaken("sleep sleep charge taxi", (ctx) => run(ctx).then(() => book(ctx, "taxi"))), ["charge"]);
+  assert.equal(steps(await play("sleep", retrying((_, round) => charge(round)))), "charge charge");
+});
+
+test("a replay joins only the calls that its first run has joined", async () => {
+  const run = retrying(() => charge(1));
+  const memo = (await play("sleep", run)).find((frame) => frame.type === "memo" && frame.key.startsWith("retry/"));
+  assert.ok(memo?.type === "memo");
+  assert.equal(steps(await play("sleep", run, { recorded: { answers: 2 }, memos: { [memo.key]: "" } })), "charge");
+  assert.equal(steps(await play("sleep", run, { recorded: { answers: 2 } })), "charge charge");
+});
+
+test("a call that may be such a retry stops the role", async () => {
+  const calls = [async () => await charge(1), (ctx: Context) => ctx.step("charge", ignore)];
+  for (const call of calls) {
+    const frames = await play("sleep", retrying(call));
+    assert.equal(steps(frames), "charge");
+    assert.ok(frames.some((frame) => frame.type === "failed" && frame.diverged && /may have lost a race/.test(frame.error)));
+  }
+});
+
+test("equal calls stay apart in a pool, and after the role has come back to the first", async () => {
+  const pool = async (): Promise<void> => {
+    await Promise.race([charge(1), charge(1)]);
+    await charge(1);
+  };
+  assert.equal(steps(await play("charge", pool)), "charge charge charge");
+  const patient = async (ctx: Context): Promise<void> => {
+    const first = charge(1);
+    await Promise.race([first, ctx.sleep(5)]);
+    await first;
+    await charge(1);
+  };
+  assert.equal(steps(await play("sleep charge", patient)), "charge charge");
+});
+
+test("idempotencyKey works in a closure", async () => {
+  const keys: (string | undefined)[] = [];
+  const agent = new Agent(new App("test").role("a", (ctx) => ctx.step("pay", (attempt) => void keys.push(idempotencyKey(), attempt.idempotencyKey))));
+  const [call] = await agent.start();
+  assert.ok(call?.type === "step");
+  await agent.send({ type: "run", request: call.request });
+  assert.ok(keys[1] !== undefined && keys[0] === keys[1]);
+});
+
+test("a checkpoint keeps the inline compensation of a top-level step", async () => {
+  const app = new App("test").role("a", async (ctx) => {
+    if (ctx.restored === undefined) await charge(1);
+    await ctx.checkpoint(true);
+    await ctx.sleep(5);
+  });
+  const first = new Agent(app);
+  const { request } = only(await first.start(), "step");
+  await first.send({ type: "due" });
+  const { payload } = only(await first.send({ type: "result", request, outcome: "ok", order: 1, now: 1 }), "checkpoint");
+  const second = new Agent(app);
+  await second.send({ type: "restore", payload });
+  await second.start();
+  assert.equal(only(await second.send({ type: "cancel" }), "step").name, "compensate charge");
 });

@@ -189,10 +189,10 @@ export class Instance implements Caller {
   }
 
   step(plan: StepPlan): Promise<unknown> {
-    const leftover = this.#abandonment.claim(plan);
+    const leftover = this.#abandonment.claim(plan) ?? this.losses.races.claim(plan)?.step;
     if (leftover !== undefined) return leftover.answer.promise;
-    this.losses.hasReversibleStep ||= plan.compensate !== undefined;
     const step = new Step(this, this.#steps, plan);
+    this.losses.noteCall(step, plan);
     const result = step.begin(this.#phase === "live" && !this.#isParked ? this.#forecast : undefined);
     if (result === undefined) {
       this.#forecast = undefined;
@@ -247,7 +247,7 @@ export class Instance implements Caller {
     }
     if (header.type !== "run" && header.type !== "due") {
       this.gate.beginTurn();
-      this.losses.beginTurn("request" in header ? header.request : undefined, this.requests.last);
+      this.losses.beginTurn("request" in header ? header.request : undefined, this.requests.last, header.type === "result" || header.type === "child");
     }
     this.spans?.noteFrame(header.type);
     this.lineage.noteFrame(header.type);
@@ -338,7 +338,7 @@ export class Instance implements Caller {
       await this.#until(() => !this.waits.inbox.hasRequests);
       this.waits.inbox.reportUnread();
     }
-    if (ending.status === "fulfilled" && this.start.ledger?.unreceived && this.gate.cancellation === undefined) this.losses.report(this.link);
+    if (ending.status === "fulfilled" && this.start.ledger?.unreceived && this.gate.cancellation === undefined) this.losses.report();
     if (ending.status === "fulfilled") return { result: ending.value };
     const error: unknown = ending.reason;
     if (this.#isStop(error)) return {};

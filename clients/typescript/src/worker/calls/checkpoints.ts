@@ -146,7 +146,7 @@ export class Checkpoints {
       );
     }
     if (this.#omission !== undefined) return;
-    if (this.instance.start.ledger?.unreceived) this.instance.losses.report(this.instance.link);
+    if (this.instance.start.ledger?.unreceived) this.instance.losses.report();
     if (maySave && this.#isDue) {
       this.#prepare(state, dispatching, this.#stops || undefined)();
       if (this.#stops) await waits.stop();

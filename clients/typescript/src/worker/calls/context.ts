@@ -21,6 +21,7 @@ import { recordArguments } from "../steps/arguments.js";
 import { Captures } from "../steps/captures.js";
 import { boundCall } from "../steps/declarations.js";
 import { describeCall } from "../steps/ledger.js";
+import { follow } from "../steps/losses.js";
 import type { StepPlan } from "../steps/plan.js";
 import { preview } from "../steps/previews.js";
 import { argumentsDigest } from "../steps/released.js";
@@ -301,6 +302,7 @@ export class RoleContext extends RoleSignals implements Context {
         origin: new Error(),
       });
       if (signature?.opaque) this.#signer.track(String(key), result);
+      follow(instance, result);
       return result as Promise<T>;
     };
     return perform(this.#instance, "step", request, name);

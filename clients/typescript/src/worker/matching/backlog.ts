@@ -31,6 +31,11 @@ export class Backlog {
     return isOpen || !this.hasPassedEvents;
   }
 
+  /** Whether the record may have the request with this key, which the role is about to make. */
+  mayHaveRecorded(key: string): boolean {
+    return this.#keys.has(key) || !this.hasPassedEvents;
+  }
+
   /** Whether at most open requests remain. */
   get hasPassedEvents(): boolean {
     return this.#answers <= 0 && this.#sends <= 0 && this.#outputs <= 0;

@@ -56,14 +56,15 @@ export class Offspring {
     for (const requests of [this.#answers, this.#wanted, this.#cancelled]) requests.delete(news.request);
   }
 
-  /** Tells the agent that no caller waits for some children. With `graceMs`, it cancels them. */
-  abandon(selects: (child: RunningChild) => boolean, graceMs: number | undefined, interrupted?: true): void {
-    for (const [request, child] of this.#wanted) {
-      if (!selects(child)) continue;
+  /** Tells the agent that no caller waits for some children. With `graceMs`, it cancels them. Returns their requests. */
+  abandon(selects: (child: RunningChild) => boolean, graceMs: number | undefined, interrupted?: true): number[] {
+    const selected = [...this.#wanted].filter(([, child]) => selects(child));
+    for (const [request, child] of selected) {
       this.#wanted.delete(request);
       if (graceMs !== undefined) this.#cancelled.add(request);
       this.recorder.link.write({ type: "abandon", key: child.key, attempt: 0, grace_ms: graceMs, interrupted });
     }
+    return selected.map(([request]) => request);
   }
 
   answers(): Pending[] {

@@ -249,7 +249,7 @@ export class RunningAttempt implements Running {
     const isFenced = this.grant?.concluded.done === false ? !this.grant.admit() : environment.isFenced?.();
     if (isFenced) throw new CancelledError("the worker has lost its lease");
     const mock = environment.mock?.(effect);
-    const call = (): unknown => onBehalfOf(link.id, () => (mock ? attempts.run(argument, mock) : run(argument)));
+    const call = (): unknown => onBehalfOf(link.id, () => attempts.run(argument, mock ?? (() => run(argument))));
     return this.#span ? this.#span.run(call) : call();
   }
 
@@ -493,7 +493,7 @@ export class RunningAttempt implements Running {
   #describeUndo(): string {
     const { instance, plan } = this;
     if (plan.compensate === undefined || instance.start.undo === undefined) return "";
-    const description = instance.compensations.describe(plan.compensate);
+    const description = instance.compensations.describe(plan.compensate, plan.name);
     if (description !== undefined || instance.start.undo === "try") return description ?? "";
     instance.link.warnOnce(
       `step \`${plan.name}\` cannot be compensated after a rollback or a branch of the runtime, because its compensation ` +

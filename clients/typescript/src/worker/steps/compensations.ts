@@ -5,12 +5,15 @@ import type { Compensate } from "../../context.js";
 import { AppError, PayloadError } from "../../errors.js";
 import type { Adopted } from "../transport/frames.js";
 import { argumentsOf, decodeResult } from "./arguments.js";
+import { findDeclaration } from "./declarations.js";
 import type { StepPlan } from "./plan.js";
 
 /** Ends the content type of an outcome, followed by the name of its compensation, and that of a checkpoint that has any. */
 export const UNDO = ";undo=";
 /** Follows the content type of an outcome whose function changed a variable of the role, and precedes its name. */
 export const CHANGED = ";changed=";
+/** Precedes the name of a top-level step in that of its compensation, unless `app.compensation` has given that one. */
+const OF_STEP = "step:";
 /** A content type has at most 256 bytes. */
 const MAX_NAME_BYTES = 128;
 
@@ -62,8 +65,8 @@ export class Compensations {
   }
 
   /** Returns the end of the content type with which a later instance can adopt a compensation, if that has a name. */
-  describe(undo: Compensate<never>): string | undefined {
-    const name = this.#nameOf(undo);
+  describe(undo: Compensate<never>, step: string): string | undefined {
+    const name = this.#nameOf(undo, step);
     return name === undefined || Buffer.byteLength(name) > MAX_NAME_BYTES ? undefined : UNDO + name;
   }
 
@@ -80,7 +83,7 @@ export class Compensations {
   /** Replaces each function with its name. */
   save(): Compensation<string>[] {
     return this.#registered.map((compensation) => {
-      const undo = this.#nameOf(compensation.undo);
+      const undo = this.#nameOf(compensation.undo, compensation.name);
       if (undo !== undefined) return { ...compensation, undo };
       throw new PayloadError(
         `the compensation of step \`${compensation.name}\` cannot be saved in a checkpoint, because it has no name; ` +
@@ -94,12 +97,16 @@ export class Compensations {
   }
 
   #load(saved: Compensation<string>): Compensation {
-    const undo = this.named.get(saved.undo);
+    const undo = this.named.get(saved.undo) ?? (saved.undo.startsWith(OF_STEP) ? compensationOf(saved.undo.slice(OF_STEP.length)) : undefined);
     if (undo !== undefined) return { ...saved, undo };
     throw new AppError(`the session needs the compensation \`${saved.undo}\`, which the app lacks`);
   }
 
-  #nameOf(undo: Compensate<never>): string | undefined {
-    return [...this.named].find(([, named]) => named === undo)?.[0];
+  #nameOf(undo: Compensate<never>, step: string): string | undefined {
+    return [...this.named].find(([, named]) => named === undo)?.[0] ?? (compensationOf(step) === undo ? OF_STEP + step : undefined);
   }
+}
+
+function compensationOf(step: string): Compensate<never> | undefined {
+  return findDeclaration(step)?.options.compensate;
 }

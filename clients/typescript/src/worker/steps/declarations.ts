@@ -51,20 +51,20 @@ export function isDeclared(name: string): boolean {
 }
 
 export function findDeclaration(id: string): Declaration | undefined {
-  return declared.find((declaration) => idOf(declaration) === id);
+  return declared.find((declaration) => id.startsWith(declaration.name) && idOf(declaration) === id);
 }
 
 /** Returns the function that `ctx.step` runs for a call with these arguments. */
 export function bind(declaration: Declaration, values: unknown[]): StepFunction<unknown> {
   const { run } = declaration;
-  const bound: StepFunction<unknown> = (attempt) => attempts.run(attempt, () => run(...values));
+  const bound: StepFunction<unknown> = () => run(...values);
   boundCalls.set(bound, { declaration, values });
   return bound;
 }
 
 /** Returns the option `unknown` for a call with these arguments. */
 export function bindLookup({ lookup, options }: Declaration, values: unknown[]): StepFunction<unknown> | undefined {
-  return lookup === undefined ? options.unknown : (attempt) => attempts.run(attempt, () => lookup(...values));
+  return lookup === undefined ? options.unknown : () => lookup(...values);
 }
 
 export function boundCall(fn: object): BoundCall | undefined {

@@ -49,7 +49,7 @@ export function describeCall<T>(
     for (const token of ownTokens) tokens.add(token);
   }
   if (tokens.size > 0) call.tokens = [...tokens].slice(0, MAX_TOKENS);
-  const canSettle = (idempotent || unknown) && compensate && compensations.describe(compensate);
+  const canSettle = (idempotent || unknown) && compensate && bound && compensations.describe(compensate, bound.declaration.name);
   const limitBytes = start.exposed ? INTENT_BYTES : REWIND_INTENT_BYTES;
   if (canSettle && id !== undefined) call.intent = encodeIntent(id, bound?.values, limitBytes);
   return call;

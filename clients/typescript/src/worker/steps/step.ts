@@ -18,6 +18,7 @@ import type { StepPlan } from "./plan.js";
 /** Frames drive it, not the code that awaits `answer`, so a side effect is recorded even if the role has moved on. */
 export class Step {
   answer: Answer<unknown>;
+  firstRequest = 0;
   /** The agent may assign another. */
   readonly #requestedKey: string;
   readonly #caller = new AsyncResource("RekindleStep");
@@ -50,7 +51,7 @@ export class Step {
 
   /** Requests the first attempt. Returns its `result` if the forecast has that, in which case the agent sends none. */
   begin(forecast: Forecast | undefined): [StepFrame, Payload] | undefined {
-    const request = this.instance.requests.next();
+    const request = (this.firstRequest = this.instance.requests.next());
     const result = this.pending.size === 0 ? forecast?.take(request, this.plan) : undefined;
     this.#beginAttempt(request, result && true);
     return result;
@@ -204,7 +205,7 @@ export class Step {
     } else {
       const value = decodeResult({ contentType, body });
       if (!this.#hasCaller) this.#unreceived = [value];
-      else if (undo) instance.losses.noteSuccess(this.#requestedKey, this.answer.promise, value);
+      else instance.losses.noteSuccess(this.#requestedKey, this.answer.promise, value);
       this.answer.resolve(value);
     }
   }

@@ -290,7 +290,7 @@ export type FromWorker =
   | { type: "done"; compensations: boolean; error?: string }
   | { type: "failed"; error: string; traceback: string; diverged?: boolean }
   | { type: "checkpoint"; stopped?: boolean }
-  | { type: "unreceived"; key: string; untaken: true }
+  | { type: "unreceived"; key: string; untaken?: true }
   | { type: "abandon"; key: string; attempt: number; grace_ms: number | undefined; interrupted: true | undefined }
   | { type: "rejoin"; key: string; attempt: number }
   | { type: "omitted"; name: string; error: string | undefined }
