@@ -33,10 +33,8 @@ ENDS = {
     "post:hang post:hang": ("post post", ""),
     "plain:reset plain:reset": ("plain plain", ""),
     "order:reset order:reset fail": ("order find undo-order", ""),
+    "debit:reset,reset save debit:reset,reset save debit:reset,reset": ("debit debit debit", ""),
 }
-# In a role of an earlier edition, a checkpoint lists an irreversible step in doubt and ends the use of its key.
-if EDITION == 3:
-    ENDS["debit:reset,reset save debit:reset,reset save debit:reset,reset"] = ("debit debit debit", "")
 ROLLBACKS = {
     "hold:hang crash | debit": ("hold hold undo-hold debit", ""),
     "order:hang crash | debit": ("order find undo-order debit", ""),
@@ -82,6 +80,15 @@ def test_only_an_equal_call_after_a_doubt_keeps_the_key(play):
     for _, handle in sessions.values():
         until(lambda handle=handle: handle.status().finished)
     assert {script: len(set(scripts.keys())) for script, (scripts, _) in sessions.items()} == expected
+
+
+def test_a_retry_keeps_its_key_among_the_leftovers_of_earlier_retries(play):
+    lock = "lock:reset,reset,ok,reset"
+    scripts, handle = play(f"{lock} {lock} {lock} crash | {lock} {lock}", "wavering")
+    completes(handle)
+    assert scripts.names() == ["lock", "lock", "lock", "undo-lock", "lock", "lock"]
+    first, second, third, _, fourth, fifth = scripts.keys()
+    assert first == second == third != fourth == fifth
 
 
 @pytest.mark.parametrize(

@@ -140,18 +140,23 @@ impl Rollbacks {
         }
     }
 
-    /// The steps in doubt that are listed although a stop would still compensate them, because their session may never end.
+    /// The steps in doubt that are listed although a stop or an equal call may still settle them, because their session may never end.
     pub(crate) fn listed_passed_doubts(&self) -> impl Iterator<Item = AffectedStep> {
-        self.effects.pairs().filter(|(role, _)| self.edition_rules(**role).lists_passed_doubts).flat_map(
-            |(role, effects)| effects.passed_doubts.iter().map(|(key, call)| call.as_uncompensated(*role, key)),
-        )
+        self.effects.pairs().flat_map(move |(role, effects)| {
+            let listed = effects.passed_doubts.iter().filter(move |(_, call)| self.lists_passed_doubt(*role, call));
+            listed.map(|(key, call)| call.as_uncompensated(*role, key))
+        })
+    }
+
+    fn lists_passed_doubt(&self, role: RoleId, call: &Call) -> bool {
+        !call.has_compensation() || self.edition_rules(role).lists_passed_doubts
     }
 
     /// Keeps the steps in doubt among the calls that a checkpoint deletes. One that can be neither compensated nor continued is reported at once.
     pub(super) fn pass_doubts(&mut self, role: RoleId, passed: Vec<(String, Box<Call>)>) {
         for (key, call) in passed.into_iter().filter(|(_, call)| call.is_unknown() && !call.is_reported) {
-            let is_listed = self.edition_rules(role).lists_passed_doubts;
-            let is_wanted = call.has_compensation() || (is_listed && call.offer.is_some());
+            let is_listed = self.lists_passed_doubt(role, &call);
+            let is_wanted = call.has_compensation() || call.offer.is_some();
             if is_wanted {
                 self.limit_passed_doubts(role);
             }
