@@ -36,7 +36,7 @@ impl ClusterIdentity {
     pub(crate) fn open(folder: Option<&Path>) -> io::Result<Self> {
         let Some(file) = folder.map(|folder| folder.join(IDENTITY_FILE)) else { return Ok(Self::default()) };
         let cluster = match rekindle_files::read_text(&file, MAX_IDENTITY_BYTES, Links::Refused) {
-            Ok(text) => decode(text.trim()).ok_or_else(|| {
+            Ok(text) => hex::decode(text.trim()).ok().ok_or_else(|| {
                 io::Error::new(
                     ErrorKind::InvalidData,
                     format!("{} does not contain a cluster identity; remove it", file.display()),
@@ -87,17 +87,12 @@ impl ClusterIdentity {
             return;
         }
         cluster.clone_into(&mut self.cluster);
-        let text: String = cluster.iter().map(|byte| format!("{byte:02x}")).collect();
+        let text = hex::encode(cluster);
         let Some(file) = self.file.clone() else { return };
         if let Err(error) = blocking(move || rekindle_files::replace(&file, text.as_bytes())).await {
             tracing::warn!(%error, "cannot save the identity of this agent's cluster");
         }
     }
-}
-
-fn decode(text: &str) -> Option<Vec<u8>> {
-    let digits = text.as_bytes().chunks(2);
-    digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod machine;
 mod names;
 mod payloads;
 mod source;
+mod text;
 
 use proc_macro::TokenStream;
 

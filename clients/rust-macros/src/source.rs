@@ -36,9 +36,10 @@ impl Source {
         let main = fs::canonicalize(package.join(&file)).map_err(|cause| {
             error(format!("cannot read `{file}`: {cause}\nhint: the path is relative to Cargo.toml"))
         })?;
+        crate::text::read(&main).map_err(|cause| error(format!("cannot read `{file}`: {cause}")))?;
         let directory = main.with_file_name("");
         let invalid = |report| error(explain(report, &directory));
-        let mut read = |path: &str| fs::read_to_string(directory.join(path)).ok();
+        let mut read = |path: &str| crate::text::read(&directory.join(path)).ok();
         let program = load(&main.file_name().unwrap_or_default().to_string_lossy(), &[], &mut read).map_err(invalid)?;
 
         let global = arguments.global.as_ref().map(LitStr::value);

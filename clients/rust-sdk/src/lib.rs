@@ -27,6 +27,7 @@ mod schedule;
 mod serving;
 mod step;
 pub mod testing;
+mod text;
 pub mod typed;
 mod uuid;
 mod workflow;

@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rekindle_files::{Links, blocking, hex, ignore_missing};
+use rekindle_files::{Links, blocking, ignore_missing};
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::ids::{SessionKey, StoreId};
@@ -114,7 +114,7 @@ impl Drop for FetchedFile {
 
 /// The name of a cluster's directory, derived from its identity.
 fn cluster_directory(cluster: &[u8]) -> String {
-    if cluster.is_empty() { UNNAMED_CLUSTER.to_owned() } else { hex(cluster) }
+    if cluster.is_empty() { UNNAMED_CLUSTER.to_owned() } else { hex::encode(cluster) }
 }
 
 impl Blobs {

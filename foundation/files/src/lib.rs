@@ -1,11 +1,12 @@
 //! Safe file access, and parsers for user input: text files, sizes, durations and paths.
 //!
 //! Invariants
-//! * reads are bounded and never wait for a writer: only regular files are read, up to a size limit;
+//! * reads are bounded and never wait for a writer: only regular files are read, up to a size limit, except by [`read_pipe`];
 //! * writes of Rekindle's own files never follow a symlink or truncate: a file is newly created, replaced atomically or opened as it is;
 //! * those files are accessible only to the user who runs it.
 
 mod blocking;
+mod durations;
 mod paths;
 mod temporary;
 mod text;
@@ -15,10 +16,12 @@ mod user_files;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::OFlag;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::statvfs::statvfs;
 
 pub use self::blocking::blocking;
@@ -26,8 +29,10 @@ pub use self::paths::{has_extension, parse_path};
 pub use self::temporary::{temporary_directory, temporary_file};
 pub use self::text::{abridge, decode_text, json_error, read_document, read_text, syntax_error};
 pub use self::torn_log::open_despite_torn_log;
-pub use self::units::{format_size, hex, parse_duration, parse_duration_or_seconds, parse_size};
+pub use self::units::{format_size, parse_duration, parse_duration_or_seconds, parse_size};
 pub use self::user_files::{EditLock, UserFile, lock_for_edit, rewrite};
+
+const PIPE_TIMEOUT_MS: u16 = 60_000;
 
 /// Whether the last component of a path may be a symlink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +64,25 @@ pub fn open(path: &Path, links: Links) -> io::Result<File> {
 
 /// The bytes of a regular file of at most `limit` bytes.
 pub fn read(path: &Path, limit: u64, links: Links) -> io::Result<Vec<u8>> {
-    let file = open(path, links)?;
+    read_bounded(open(path, links)?, limit)
+}
+
+/// Whether the path leads to a named pipe.
+pub fn is_pipe(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|it| it.file_type().is_fifo())
+}
+
+/// The bytes of a named pipe. Its writer, such as a password manager that asks for consent, has a minute to begin.
+pub fn read_pipe(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+    let pipe = File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path)?;
+    if poll(&mut [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)], PIPE_TIMEOUT_MS)? == 0 {
+        return Err(io::Error::new(ErrorKind::TimedOut, "it is a named pipe, and no program wrote to it for a minute"));
+    }
+    fcntl(&pipe, FcntlArg::F_SETFL(OFlag::empty()))?;
+    read_bounded(pipe, limit)
+}
+
+fn read_bounded(file: File, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     // Bound the read itself instead of checking the size first, because the file may grow.
     file.take(limit + 1).read_to_end(&mut bytes)?;

@@ -1,9 +1,10 @@
 //! The reader for text files, and error messages that point into them.
 
 use std::borrow::Cow;
-use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
+
+use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
 use crate::{Links, read};
 
@@ -21,32 +22,30 @@ pub fn read_text(path: &Path, limit: u64, links: Links) -> io::Result<String> {
 
 /// Reads a file that a person wrote for a parser: a deployment, a configuration, a protocol or JSON.
 ///
-/// Every kind of line end becomes `\n`, and a Markdown code fence around the content is dropped. Line numbers do not change.
+/// Every kind of line end becomes `\n`.
 pub fn read_document(path: &Path, limit: u64) -> io::Result<String> {
-    let text = read_text(path, limit, Links::Followed).map_err(|error| explain_missing(path, error))?;
-    Ok(document(text))
+    read_text(path, limit, Links::Followed).map(document)
 }
 
 fn document(text: String) -> String {
-    let text = if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text };
-    without_fence(&text).unwrap_or(text)
+    if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text }
 }
 
 /// Encodes a new version of a [document](read_document) like the file's content `before`.
 pub(crate) fn in_style_of(before: &[u8], text: &str) -> Vec<u8> {
     let Ok(stored) = decode_text(before.to_vec()) else { return text.into() };
-    let mut text = with_line_ends_of(&stored, text);
-    if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = before {
-        text.insert(0, '\u{feff}');
-    }
-    match before {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        _ => text.into(),
+    let text = with_line_ends_of(&stored, text);
+    let Some((encoding, _)) = Encoding::for_bom(before) else { return text.into() };
+    let marked = format!("\u{feff}{text}");
+    // `encoding_rs` writes no UTF-16.
+    match encoding {
+        _ if encoding == UTF_16LE => marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        _ if encoding == UTF_16BE => marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        _ => marked.into(),
     }
 }
 
-/// If the number of lines is unchanged, each keeps its own end, and a code fence stays. Otherwise all end like the first.
+/// If the number of lines is unchanged, each keeps its own end. Otherwise all end like the first.
 fn with_line_ends_of(stored: &str, text: &str) -> String {
     let earlier = document(stored.to_owned());
     if earlier.split('\n').count() != text.split('\n').count() {
@@ -68,62 +67,30 @@ fn line_length(text: &str) -> usize {
     text.find(['\r', '\n']).map_or(text.len(), |at| at + if text[at..].starts_with("\r\n") { 2 } else { 1 })
 }
 
-/// Decodes UTF-8, or UTF-16 as Windows tools write it. A byte order mark is dropped; nothing else changes.
+/// Decodes UTF-8, or the encoding that a byte order mark names. The mark is dropped; nothing else changes.
 ///
 /// An error never repeats the content, which may be a secret.
 pub fn decode_text(bytes: Vec<u8>) -> io::Result<String> {
-    let text = match bytes.as_slice() {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(undecodable("it is UTF-32")),
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] => utf16(&bytes, u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => utf16(&bytes, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes).map_err(|error| {
+    let text = match Encoding::for_bom(&bytes) {
+        Some((encoding, mark)) => encoding
+            .decode_without_bom_handling_and_without_replacement(&bytes[mark..])
+            .ok_or_else(|| undecodable(&format!("it is marked as {}, but has other bytes", encoding.name())))?
+            .into_owned(),
+        // The text keeps the buffer, which may be large.
+        None => String::from_utf8(bytes).map_err(|error| {
             let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
             let line = valid.split(|byte| *byte == b'\n').count();
             undecodable(&format!("line {line} has another encoding, such as Windows-1252, or is binary data"))
         })?,
     };
-    Ok(if text.starts_with('\u{feff}') { text.trim_start_matches('\u{feff}').to_owned() } else { text })
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let text = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>();
-    text.ok().filter(|_| rest.is_empty()).ok_or_else(|| undecodable("it starts as UTF-16, but is not valid UTF-16"))
+    if text.contains('\0') {
+        return Err(undecodable("it has null bytes, as UTF-32 has, or UTF-16 without a byte order mark"));
+    }
+    Ok(text)
 }
 
 fn undecodable(cause: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, format!("it is not UTF-8 text: {cause}; save it as UTF-8"))
-}
-
-/// The text with empty lines in place of the code fence around it, if it has one.
-fn without_fence(text: &str) -> Option<String> {
-    let blank = &text[..text.len() - text.trim_start().len()];
-    let (_language, rest) = text.trim().strip_prefix("```")?.split_once('\n')?;
-    Some(format!("{blank}\n{}", rest.strip_suffix("```")?))
-}
-
-/// Adds the likely cause to "not found": the path was written for a system that treats names differently.
-fn explain_missing(path: &Path, error: io::Error) -> io::Error {
-    if error.kind() != ErrorKind::NotFound {
-        return error;
-    }
-    let hint = if path.to_string_lossy().contains('\\') {
-        Some("separate directories with `/`, not `\\`".to_owned())
-    } else {
-        similar_name(path).map(|name| format!("there is a file `{name}`; letter case and spaces matter in file names"))
-    };
-    match hint {
-        Some(hint) => io::Error::new(error.kind(), format!("{error}\nhint: {hint}")),
-        None => error,
-    }
-}
-
-fn similar_name(path: &Path) -> Option<String> {
-    let given = path.file_name()?.to_str()?;
-    let wanted = given.trim().to_lowercase();
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut names = fs::read_dir(directory).ok()?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    names.find(|name| name != given && name.to_lowercase() == wanted)
 }
 
 /// The text, or its start and its end if it has more than `limit` characters.
@@ -203,22 +170,14 @@ fn lookalike(character: char) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn document(bytes: &[u8]) -> io::Result<String> {
-        let directory = tempfile::tempdir().expect("a directory");
-        let path = directory.path().join("file");
-        fs::write(&path, bytes).expect("writable");
-        read_document(&path, 1 << 10)
-    }
-
     #[test]
     fn every_usual_encoding_gives_the_same_text() {
         let text = "name = \"Zoë 🙂\"\r\n";
-        for text in [text.to_owned(), format!("\u{feff}{text}")] {
-            let little = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            let big = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            for bytes in [text.clone().into_bytes(), little, big] {
-                assert_eq!(decode_text(bytes).expect("text"), "name = \"Zoë 🙂\"\r\n");
-            }
+        let marked = format!("\u{feff}{text}");
+        let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [text.into(), marked.into_bytes(), little, big] {
+            assert_eq!(decode_text(bytes).expect("text"), text);
         }
     }
 
@@ -230,18 +189,15 @@ mod tests {
     }
 
     #[test]
-    fn line_ends_and_code_fences_keep_line_numbers() {
-        assert_eq!(document(b"a\r\nb\rc\n").expect("text"), "a\nb\nc\n");
-        assert_eq!(document(b"\n```toml\r\na = 1\r\n```\r\n").expect("text"), "\n\na = 1\n");
+    fn a_wide_encoding_that_is_not_read_is_named() {
+        for bytes in [&b"a\0b\0"[..], b"\xff\xfe\0\0a\0\0\0"] {
+            assert!(decode_text(bytes.to_vec()).expect_err("wide").to_string().contains("UTF-32 has, or UTF-16"));
+        }
     }
 
     #[test]
-    fn a_missing_file_is_explained() {
-        let directory = tempfile::tempdir().expect("a directory");
-        fs::write(directory.path().join("Job.scr"), "").expect("writable");
-        let error = |name| read_document(&directory.path().join(name), 1).expect_err("missing").to_string();
-        assert!(error("job.scr ").contains("`Job.scr`"));
-        assert!(error("sub\\job.scr").contains("with `/`"));
+    fn line_ends_keep_line_numbers() {
+        assert_eq!(document("a\r\nb\rc\n".to_owned()), "a\nb\nc\n");
     }
 
     #[test]

@@ -4,24 +4,8 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 
+use crate::durations;
 use crate::text::quoted;
-
-/// Deadlines computed from longer durations could overflow.
-const MAX_DURATION: Duration = Duration::from_hours(10_000 * 365 * 24);
-const SECOND_NS: u128 = 1_000_000_000;
-/// The names of each unit of time, and its length in nanoseconds. A month has 30.44 days, and a year 365.25.
-const UNITS: [(&str, u128); 10] = [
-    ("ns nsec nanos nanosecond nanoseconds", 1),
-    ("us µs usec microsecond microseconds", 1_000),
-    ("ms msec msecs millis millisecond milliseconds", 1_000_000),
-    ("s sec secs second seconds", SECOND_NS),
-    ("m min mins minute minutes", 60 * SECOND_NS),
-    ("h hr hrs hour hours", 3_600 * SECOND_NS),
-    ("d day days", 86_400 * SECOND_NS),
-    ("w wk wks week weeks", 604_800 * SECOND_NS),
-    ("month months", 2_630_016 * SECOND_NS),
-    ("y yr yrs year years", 31_557_600 * SECOND_NS),
-];
 
 /// Parses a size such as `512MiB`, `2 GB`, `1.5Gi` or `4096`. Units with an `i` are powers of 1024, others of 1000.
 pub fn parse_size(text: &str) -> Result<u64, String> {
@@ -62,7 +46,7 @@ pub fn format_size(bytes: u64) -> String {
 /// Parses a duration such as `250ms`, `1.5h`, `1h 30m` or `5 Minutes`. A unit is required, except for `0`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let plain = text.trim();
-    if plain.len() < 20 && seconds(plain).is_some_and(|seconds| seconds > 0.0) {
+    if plain.len() < 20 && durations::seconds(plain).is_some_and(|seconds| seconds > 0.0) {
         return Err(format!("the duration {plain} has no unit: write \"{plain}s\" for seconds, or use ms, m, h or d"));
     }
     parse_duration_or_seconds(text)
@@ -70,61 +54,37 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Parses a duration as the SDKs do (`clients/conformance/durations.json`): a number without a unit is seconds.
 pub fn parse_duration_or_seconds(text: &str) -> Result<Duration, String> {
-    let plain = text.trim();
-    if plain.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M") {
-        let minutes = quoted(&plain.to_lowercase());
-        return Err(format!(
-            "{} is ambiguous: `M` may mean minutes or months; write {minutes} for minutes, or spell out `months`",
-            quoted(text)
-        ));
-    }
-    let duration = match (seconds(plain), nanoseconds(&plain.to_lowercase())) {
-        (Some(seconds), _) => Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX),
-        (None, Some(nanoseconds)) => Duration::from_nanos_u128(nanoseconds.min(Duration::MAX.as_nanos())),
-        (None, None) => {
-            return Err(format!(
-                "{} is not a duration: write a number and a unit, such as \"250ms\", \"30s\", \"1.5h\" or \"1h 30m\"",
-                quoted(text)
-            ));
-        }
-    };
-    if duration > MAX_DURATION {
-        return Err(format!("{} is out of range: a duration is from 1ns to 10000 years", quoted(text)));
-    }
-    Ok(duration)
-}
-
-fn seconds(text: &str) -> Option<f64> {
-    text.parse().ok().filter(|_| text.starts_with(|first: char| first.is_ascii_digit()))
-}
-
-/// The sum of one or more numbers with units. It saturates.
-fn nanoseconds(mut text: &str) -> Option<u128> {
-    let mut total = None;
-    while !text.is_empty() {
-        let (number, rest) = text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.')?);
-        let rest = rest.trim_start();
-        let (unit, rest) = rest.split_at(rest.find(|it: char| !it.is_alphabetic()).unwrap_or(rest.len()));
-        let &(_, unit) = UNITS.iter().find(|(names, _)| names.split(' ').any(|name| name == unit))?;
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-        if whole.is_empty() || fraction.is_empty() || fraction.contains('.') {
-            return None;
-        }
-        let fraction = fraction.bytes().rev().fold(0, |rest, digit| (rest + u128::from(digit - b'0') * unit) / 10);
-        let part = whole.parse().unwrap_or(u128::MAX).saturating_mul(unit).saturating_add(fraction);
-        (total, text) = (Some(part.saturating_add(total.unwrap_or(0))), rest.trim_start());
-    }
-    total
-}
-
-/// Two lowercase hex digits for each byte.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    durations::parse(text).map_err(|problem| format!("{} {problem}", quoted(text)))
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
     use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_duration_is_the_sum_of_its_parts(hours in 0..9_999_u64, ms in 0..99_999_u64, gap in " ?", unit in "h|H|hr|Hours") {
+            let text = format!("{hours}{gap}{unit}{gap}{}.{:03}{gap}s", ms / 1_000, ms % 1_000);
+            prop_assert_eq!(parse_duration(&text), Ok(Duration::from_millis(hours * 3_600_000 + ms)));
+        }
+
+        #[test]
+        fn a_formatted_size_is_read_back(count in 0..1_u64 << 20, shift in 0..44_u32) {
+            prop_assert_eq!(parse_size(&format_size(count << shift)), Ok(count << shift));
+        }
+
+        #[test]
+        fn any_text_is_read_or_quoted_in_the_error(text in "[0-9.eµ٣ ,_-]{0,45}[a-zA-Z0-9 ]{0,4}") {
+            for error in [parse_duration_or_seconds(&text).err(), parse_size(&text).err()].into_iter().flatten() {
+                prop_assert!(error.starts_with(&format!("`{text}` ")), "{error}");
+            }
+        }
+    }
 
     #[test]
     fn usual_spellings_of_sizes_are_read() {
@@ -177,7 +137,9 @@ mod tests {
 
     #[test]
     fn an_unclear_duration_is_rejected_with_the_remedy() {
-        for (text, remedy) in [("5M", "`5m`"), ("1H30M", "`1h30m`"), ("30", "\"30s\""), ("00:05:00", "\"1h 30m\"")] {
+        for (text, remedy) in
+            [("5M", "`m` for minutes"), ("1H30M", "`m` for minutes"), ("30", "\"30s\""), ("00:05:00", "\"1h 30m\"")]
+        {
             let error = parse_duration(text).expect_err(text);
             assert!(error.contains(remedy), "{error}");
         }

@@ -220,17 +220,15 @@ mod tests {
     }
 
     #[test]
-    fn an_edit_keeps_line_endings_a_code_fence_and_the_encoding() {
+    fn an_edit_keeps_line_endings_and_the_encoding() {
         for (before, text, after) in [
             ("a\r\nb\nc\rd", "a\nB\nc\nd", "a\r\nB\nc\rd"),
             ("a\r\n", "b\na\n", "b\r\na\r\n"),
             ("\u{feff}a\r\n", "b\n", "\u{feff}b\r\n"),
-            ("```scr\r\na\r\n```\r\n", "\nb\n", "```scr\r\nb\r\n```\r\n"),
             ("", "a\nb\n", "a\nb\n"),
         ] {
             assert_eq!(String::from_utf8(in_style_of(before.as_bytes(), text)).as_deref(), Ok(after));
         }
         assert_eq!(in_style_of(b"\xff\xfea\0\r\0\n\0", "b\n"), b"\xff\xfeb\0\r\0\n\0");
-        assert_eq!(in_style_of(b"\0a\0b", "c"), b"\0c");
     }
 }

@@ -11,7 +11,11 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 pub fn load(files: &[impl AsRef<Path>], mut skipped: impl FnMut(&Path, usize)) -> io::Result<Variables> {
     let mut variables = Variables::new();
     for file in files.iter().map(AsRef::as_ref) {
-        let text = rekindle_files::read_document(file, MAX_FILE_BYTES);
+        let text = if rekindle_files::is_pipe(file) {
+            rekindle_files::read_pipe(file, MAX_FILE_BYTES).and_then(rekindle_files::decode_text)
+        } else {
+            rekindle_files::read_document(file, MAX_FILE_BYTES)
+        };
         let text = text.map_err(|error| io::Error::other(format!("cannot read {}: {error}", file.display())))?;
         for line in parse(&text.replace("\r\n", "\n"), &mut variables) {
             skipped(file, line);
@@ -85,7 +89,42 @@ fn expand(value: &str, known: &Variables) -> String {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
     use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn quoted_values_are_read_back(values in prop::collection::btree_map("[A-Z_]{1,6}", "[ -~é\n]{0,12}", 0..5)) {
+            let quoted = |value: &String| value.replace('\\', r"\\").replace('\'', r"\'");
+            let text: String = values.iter().map(|(name, value)| format!("{name}='{}' # why\n", quoted(value))).collect();
+            let mut variables = Variables::new();
+            prop_assert!(parse(&text, &mut variables).is_empty());
+            prop_assert_eq!(variables, values);
+        }
+
+        #[test]
+        fn each_line_is_a_comment_an_assignment_or_reported(line in r#"[A-B=#$:{}'"\\é -]{1,12}"#) {
+            let mut variables = Variables::new();
+            let invalid = parse(&line, &mut variables);
+            let is_comment = line.trim().is_empty() || line.trim().starts_with('#');
+            prop_assert_eq!(invalid.len() + variables.len(), usize::from(!is_comment));
+        }
+    }
+
+    #[test]
+    fn a_named_pipe_is_read() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join(".env");
+        nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
+        std::thread::scope(|scope| {
+            scope.spawn(|| std::fs::write(&path, "KEY=value\n").expect("written"));
+            assert_eq!(load(&[&path], |_, _| {}).expect("readable")["KEY"], "value");
+        });
+    }
 
     #[test]
     fn values_are_read_as_dotenv_reads_them() {

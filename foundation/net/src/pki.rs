@@ -55,7 +55,7 @@ impl CertificateAuthority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         // Derive the name from the key, so that different CAs have different names and the same key keeps its name.
-        let number: String = params.key_identifier(&key).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+        let number = hex::encode(&params.key_identifier(&key)[..4]);
         params.distinguished_name.push(DnType::CommonName, format!("Rekindle {number}"));
         let certificate = params.self_signed(&key)?.pem();
         Ok(CertificateAuthority { issuer: Issuer::new(params, key), certificate, days })

@@ -130,7 +130,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "rekindle-web",
-        &["rekindle-os", "rekindle-statemachine", "rekindle-proto", "rekindle-rpc", "rekindle-net", "rekindle-console"],
+        &[
+            "rekindle-os",
+            "rekindle-files",
+            "rekindle-statemachine",
+            "rekindle-proto",
+            "rekindle-rpc",
+            "rekindle-net",
+            "rekindle-console",
+        ],
     ),
     (
         "rekindle-telemetry",

@@ -14,8 +14,7 @@ pub(super) fn read(protocol: &Path) -> Result<Vec<(String, String)>, String> {
             continue;
         }
         let file = protocol.with_file_name(&path);
-        let text =
-            std::fs::read_to_string(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+        let text = crate::text::read(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
         // The checker reports a missing module, with the line of its import.
         pending.extend(imports(&path, &text).into_iter().filter(|path| protocol.with_file_name(path).is_file()));
         files.push((path, text));

@@ -144,6 +144,7 @@ impl ClientBuilder {
         }
         let timeout = match (self.timeout, variable("TIMEOUT")) {
             (None, Some(text)) => super::durations::parse(&text)
+                .ok()
                 .ok_or_else(|| invalid(format!("REKINDLE_TIMEOUT is `{text}`, and not a duration such as `30s`")))?,
             (timeout, _) => timeout.unwrap_or(DEFAULT_TIMEOUT),
         };
@@ -234,7 +235,7 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 }
 
 fn read(path: &Path) -> Result<String, Error> {
-    std::fs::read_to_string(path).map_err(|error| invalid(format!("cannot read {}: {error}", path.display())))
+    crate::text::read(path).map_err(|error| invalid(format!("cannot read {}: {error}", path.display())))
 }
 
 fn invalid(message: String) -> Error {

@@ -96,7 +96,8 @@ impl Serve {
                 "--version" => options = options.version(value?),
                 "--role" => options.roles.get_or_insert_default().extend(value?.split(',').map(str::to_owned)),
                 "--grace" => {
-                    options = options.grace(durations::parse(value?).ok_or("--grace takes a duration, such as `25s`")?);
+                    options =
+                        options.grace(durations::parse(value?).map_err(|_| "--grace takes a duration, such as `25s`")?);
                 }
                 "--max-steps" => max_steps = Some(value?.to_owned()),
                 "--health" => health = Some(value?.to_owned()),

@@ -86,7 +86,7 @@ impl Target {
         let mut files = vec![self.project.root.join(".env"), self.project.directory.join(".env")];
         files.push(self.directory().join(".env"));
         files.dedup();
-        files.retain(|file| file.is_file());
+        files.retain(|file| file.is_file() || rekindle_files::is_pipe(file));
         files
     }
 }

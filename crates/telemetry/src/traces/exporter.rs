@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow, bail};
 use flate2::Compression;
@@ -219,10 +219,8 @@ fn tls(option: &dyn Fn(&str) -> Option<String>) -> Result<TlsConfig> {
 
 /// The delay that a `Retry-After` header asks for: a number of seconds, or a date.
 fn retry_after(text: &str, now: SystemTime) -> Option<Duration> {
-    let delay = text.trim().parse().map(Duration::from_secs).ok().or_else(|| {
-        let seconds = chrono::DateTime::parse_from_rfc2822(text.trim()).ok()?.timestamp();
-        (UNIX_EPOCH + Duration::from_secs(seconds.try_into().ok()?)).duration_since(now).ok()
-    });
+    let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
+    let delay = text.trim().parse().map(Duration::from_secs).ok().or_else(until_date);
     delay.map(|delay| delay.min(MAX_RETRY_AFTER))
 }
 
@@ -230,7 +228,7 @@ fn retry_after(text: &str, now: SystemTime) -> Option<Duration> {
 mod tests {
     use std::io::{BufRead, BufReader, Read};
     use std::net::TcpListener;
-    use std::time::Instant;
+    use std::time::{Instant, UNIX_EPOCH};
 
     use super::*;
 
@@ -301,6 +299,7 @@ mod tests {
     fn retry_after_may_be_a_date() {
         let now = UNIX_EPOCH + Duration::from_secs(784_111_770);
         assert_eq!(retry_after("Sun, 06 Nov 1994 08:49:37 GMT", now), Some(Duration::from_secs(7)));
+        assert_eq!(retry_after("Sun Nov  6 08:49:37 1994", now), Some(Duration::from_secs(7)));
         assert_eq!(retry_after("soon", now), None);
     }
 

@@ -8,6 +8,7 @@ use axum::http::{StatusCode, header};
 use bytes::Bytes;
 use futures::StreamExt;
 use rekindle_console::apps::payload::{self, syntax_error};
+use rekindle_files::decode_text;
 use rekindle_proto::v1;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -150,7 +151,8 @@ async fn read(chunks: &mut BodyDataStream, declared: usize, limit: usize) -> Res
         }
         bytes.extend_from_slice(&chunk);
     }
-    Ok(bytes.into())
+    let text = decode_text(bytes).map_err(|error| ApiError::invalid(&format!("invalid body: {error}")))?;
+    Ok(text.into())
 }
 
 fn reserve(bytes: &mut Vec<u8>, capacity: usize) -> Result<(), ApiError> {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use rekindle_files::{Links, UserFile, hex};
+use rekindle_files::{Links, UserFile};
 
 use super::Cipher;
 use crate::secret::{SecretError, read_private, variables};
@@ -122,7 +122,7 @@ fn parse(text: &[u8]) -> Option<Vec<Cipher>> {
 pub fn create_key_file(path: &Path) -> io::Result<String> {
     let key = Cipher(rand::random());
     let mut file = rekindle_files::create_new(path)?;
-    writeln!(file, "{}", hex(&key.0))?;
+    writeln!(file, "{}", hex::encode(key.0))?;
     file.sync_all()?;
     rekindle_files::sync_parent(path)?;
     Ok(key.id())
@@ -132,7 +132,7 @@ pub fn create_key_file(path: &Path) -> io::Result<String> {
 pub fn rotate_key_file(path: &Path) -> io::Result<String> {
     let _lock = rekindle_files::lock_for_edit(path)?;
     let (key, earlier) = (Cipher(rand::random()), read_file(path)?);
-    let text: String = std::iter::once(&key).chain(&earlier).map(|key| hex(&key.0) + "\n").collect();
+    let text: String = std::iter::once(&key).chain(&earlier).map(|key| hex::encode(key.0) + "\n").collect();
     rekindle_files::rewrite(path, &text, UserFile::Private)?;
     Ok(key.id())
 }
@@ -199,15 +199,14 @@ impl DataKey {
                  hint: pass that key with --key-file, --key-command or REKINDLE_KEY_FILE"
             )));
         };
-        let byte = |at: usize| u8::from_str_radix(&record[at..at + 2], 16).ok();
-        let record: Vec<u8> = (0..record.len()).step_by(2).filter_map(byte).collect();
+        let record = hex::decode(record).map_err(|_| damaged())?;
         let key = roots[position].decrypt(WRAPPED_PLACE, &record).ok().and_then(|key| <[u8; 32]>::try_from(key).ok());
         let cipher = Cipher(key.ok_or_else(damaged)?);
         Ok(if position == 0 { DataKey { cipher, wrapped: text.to_owned() } } else { Self::wrap(&roots[0], cipher) })
     }
 
     fn wrap(root: &Cipher, cipher: Cipher) -> Self {
-        let wrapped = format!("{}{}", root.id(), hex(&root.encrypt(WRAPPED_PLACE, &[&cipher.0[..]])));
+        let wrapped = format!("{}{}", root.id(), hex::encode(root.encrypt(WRAPPED_PLACE, &[&cipher.0[..]])));
         DataKey { cipher, wrapped }
     }
 }

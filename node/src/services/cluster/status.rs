@@ -56,7 +56,7 @@ pub(crate) fn status(service: &ClusterService, access: Access, digest: bool) -> 
     let (applied_index, state) = replica.with_state(|state, applied| (applied, state.view()));
     let now = Instant::now();
     let agents = state.agents().map(|agent| known(service, &state, agent, now)).collect();
-    let digest = if digest { rekindle_files::hex(&state.digest()) } else { String::new() };
+    let digest = if digest { hex::encode(state.digest()) } else { String::new() };
     v1::Status {
         node_id: own.0,
         leader_id: leader.map_or(0, |leader| leader.0),

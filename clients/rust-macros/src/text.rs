@@ -1,0 +1,1 @@
+../../rust-sdk/src/text.rs
