@@ -3,21 +3,29 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use bytes::Bytes;
 use rekindle_net::owner;
 use rekindle_net::transport::PrefixedStream;
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 /// Ample for the web UI: a browser opens at most six connections per host.
 const MAX_CONNECTIONS: usize = 128;
+/// How many further connections may be receiving their refusal. Beyond that, the oldest must end first.
+const MAX_REFUSALS: usize = 32;
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub struct LimitedListener {
     listener: TcpListener,
     permits: Arc<Semaphore>,
+    refusals: JoinSet<()>,
 }
 
 /// Where a connection comes from.
@@ -40,6 +48,7 @@ impl LimitedListener {
         Ok(LimitedListener {
             listener: TcpListener::from_std(listener)?,
             permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            refusals: JoinSet::new(),
         })
     }
 }
@@ -51,16 +60,29 @@ impl Listener for LimitedListener {
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {
         loop {
             let (stream, from) = Listener::accept(&mut self.listener).await;
-            // A connection beyond the limit is closed immediately.
             if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
                 return (PrefixedStream::new(Bytes::new(), stream).at(permit), from);
             }
+            if self.refusals.len() >= MAX_REFUSALS {
+                self.refusals.join_next().await;
+            }
+            self.refusals.spawn(async { drop(timeout(REFUSAL_TIMEOUT, refuse(stream)).await) });
         }
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
+}
+
+async fn refuse(mut stream: TcpStream) -> io::Result<u64> {
+    let body = format!(r#"{{"code":"OVERLOADED","error":"the server already has {MAX_CONNECTIONS} connections"}}"#);
+    let head =
+        "HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nConnection: close\r\nContent-Type: application/json";
+    stream.write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes()).await?;
+    stream.shutdown().await?;
+    // Closing a socket with an unread request would reset it, and the client could lose the reply.
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
 }
 
 impl Connected<IncomingStream<'_, LimitedListener>> for Peer {
@@ -76,7 +98,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_beyond_the_limit_is_closed_until_a_slot_is_free_again() {
+    async fn a_connection_beyond_the_limit_gets_a_status_until_a_slot_is_free_again() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("a socket");
         let address = listener.local_addr().expect("its address");
@@ -87,11 +109,12 @@ mod tests {
             inside.push(door.accept().await);
         }
         let mut late = TcpStream::connect(address).await.expect("connected");
-        let mut said = [0; 8];
+        let mut said = String::new();
         tokio::select! {
             _ = door.accept() => panic!("there was no place"),
-            read = late.read(&mut said) => assert_eq!(read.unwrap_or(0), 0),
+            read = late.read_to_string(&mut said) => _ = read.expect("no reset"),
         }
+        assert!(said.starts_with("HTTP/1.1 503 ") && said.contains("Retry-After: 1"), "{said}");
         inside.pop();
         let _next = TcpStream::connect(address).await.expect("connected");
         door.accept().await;
