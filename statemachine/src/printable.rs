@@ -47,6 +47,33 @@ pub fn shell_word(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
+/// Like [`shell_word`], for the last positional argument of a command. One that looks like a flag follows `--`.
+pub fn positional(text: &str) -> String {
+    format!("{}{}", if text.starts_with('-') { "-- " } else { "" }, shell_word(text))
+}
+
+/// Joins a [`positional`] argument and flags, which cannot follow `--`.
+pub fn with_flags(positional: &str, flags: &str) -> String {
+    let joined = if positional.starts_with('-') { [flags, positional] } else { [positional, flags] }.join(" ");
+    joined.trim().to_owned()
+}
+
+/// The same JSON value, with escapes for the control characters that JSON allows in a string.
+pub fn json(text: &str) -> String {
+    if text.is_ascii() && !text.contains('\u{7f}') {
+        return text.to_owned();
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for char in text.chars() {
+        if char > '~' && is_control(char) {
+            let _ = write!(escaped, "\\u{:04x}", u32::from(char));
+        } else {
+            escaped.push(char);
+        }
+    }
+    escaped
+}
+
 /// Includes bidirectional overrides, which can make one name look like another.
 fn is_control(char: char) -> bool {
     let turns = matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
@@ -84,6 +111,18 @@ pub fn truncate_front(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn json_has_no_raw_controls() {
+        assert_eq!(json("[\"é\u{7f}\u{9b}\u{202e}\"]\n"), "[\"é\\u007f\\u009b\\u202e\"]\n");
+    }
+
+    #[test]
+    fn an_argument_is_neither_expanded_nor_taken_for_a_flag() {
+        assert_eq!(with_flags(&positional("$(x)"), "--steps"), "'$(x)' --steps");
+        assert_eq!(with_flags(&positional("-7"), "--steps"), "--steps -- -7");
+        assert_eq!(with_flags(&positional("a"), ""), "a");
+    }
 
     #[test]
     fn control_characters_are_escaped_and_letters_stay() {

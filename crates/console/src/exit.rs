@@ -160,7 +160,8 @@ pub fn clap(answer: &clap::Error) -> ExitCode {
         let failure =
             Failure { error, hints: Vec::new(), reason: None, errors: Vec::new(), exit_status: USAGE_EXIT_CODE };
         // Ignore a write error: the message is also on standard error, and the status shows the failure.
-        let _ = serde_json::to_string(&failure).map(|line| writeln!(io::stdout(), "{line}"));
+        let _ = serde_json::to_string(&failure)
+            .map(|line| writeln!(io::stdout(), "{}", rekindle_statemachine::printable::json(&line)));
     }
     match (u8::try_from(answer.exit_code()), printed) {
         // A reader that closes the pipe while help is printed is not an error.

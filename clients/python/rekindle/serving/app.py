@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from os import PathLike
 from typing import TYPE_CHECKING, Any, TypeVar, overload
@@ -101,7 +102,8 @@ class App(Declaration):
                     return handle.result(or_paused=True)
             except SessionPaused as paused:
                 if add_note := getattr(paused, "add_note", None):
-                    add_note(f"hint: remove the cause, run `rekindle session resume {handle.id}`, and run this again")
+                    word = "-- " * handle.id.startswith("-") + shlex.quote(handle.id)
+                    add_note(f"hint: remove the cause, run `rekindle session resume {word}`, and run this again")
                 raise
 
     def _target(self, workflow: object) -> Declaration:

@@ -69,11 +69,13 @@ impl Serving {
         let result = tokio::select! {
             result = session.result_or_paused() => result,
             never = self.follow(id) => match never {},
-            () = interruption => Err(Error::new(ErrorKind::Other, format!("interrupted\nhint: continue with `--id {id}`"))),
+            () = interruption => Err(Error::new(ErrorKind::Other, format!("interrupted\nhint: continue with `--id{}{}`", if id.starts_with('-') { '=' } else { ' ' }, shell_word(id)))),
         };
         self.attend(id, true).await;
         result.map_err(|error| {
-            let hint = format!("remove the cause, run `rekindle session resume {id}`, and run this again with that id");
+            let word = format!("{}{}", if id.starts_with('-') { "-- " } else { "" }, shell_word(id));
+            let hint =
+                format!("remove the cause, run `rekindle session resume {word}`, and run this again with that id");
             if error.kind() == ErrorKind::Paused {
                 Error::new(error.kind(), format!("{error}\nhint: {hint}"))
             } else {
@@ -111,4 +113,9 @@ impl Serving {
             Attempts::new(&self.client().router).call(&request, |mut api, it| async move { api.attend_run(it).await });
         timeout(ATTEND_TIMEOUT, call).await.ok().and_then(Result::ok).unwrap_or_default()
     }
+}
+
+fn shell_word(text: &str) -> String {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-+=@%,:".contains(&byte));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

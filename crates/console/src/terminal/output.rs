@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use anstyle::{AnsiColor, Style};
 use rekindle_statemachine::printable;
 use serde::Serialize;
+use unicode_width::UnicodeWidthStr;
 
 use crate::terminal::format::{Colour, Format, LogFormat};
 
@@ -128,6 +129,7 @@ impl Output {
         if self.is_closed() {
             return Ok(());
         }
+        let text = if self.format == Format::Json { printable::json(&text.to_string()) } else { text.to_string() };
         let mut stdout = io::stdout().lock();
         match writeln!(stdout, "{text}").and_then(|()| stdout.flush()) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
@@ -187,6 +189,11 @@ pub fn shell_word(path: &Path) -> String {
     printable::shell_word(&path.to_string_lossy())
 }
 
+/// Appends spaces to a text until it fills `width` columns of a terminal.
+pub fn padded(text: &str, width: usize) -> String {
+    text.to_owned() + &" ".repeat(width.saturating_sub(text.width()))
+}
+
 /// Like [`columns`], with the headings given separately.
 pub fn tabulate(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let headings = headings.iter().map(ToString::to_string).collect();
@@ -201,12 +208,12 @@ pub fn columns(rows: &[Vec<String>]) -> String {
     for row in &rows {
         widths.resize(widths.len().max(row.len()), 0);
         for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
+            *width = (*width).max(cell.width());
         }
     }
     let mut text = String::new();
     for row in &rows {
-        let cells: Vec<_> = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}")).collect();
+        let cells: Vec<_> = row.iter().zip(&widths).map(|(cell, &width)| padded(cell, width)).collect();
         text.push_str(cells.join("  ").trim_end());
         text.push('\n');
     }
@@ -216,6 +223,12 @@ pub fn columns(rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn columns_align_wide_characters() {
+        let row = |name: &str| vec![name.to_owned(), "end".to_owned()];
+        assert_eq!(columns(&[row("名前"), row("e\u{301}")]), "名前  end\ne\u{301}     end\n");
+    }
 
     #[test]
     fn untrusted_names_cannot_control_the_terminal() {

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
+use unicode_width::UnicodeWidthChar;
 
 use crate::terminal::output::{Tone, paint, shown};
 
@@ -211,9 +212,9 @@ pub(super) fn width(text: &str) -> usize {
     visible.map(columns_of).sum()
 }
 
-/// A character's width. It overestimates which characters are wide, since a slightly short line does no harm.
+/// A mark counts as one column, because it may widen the character before it.
 fn columns_of(char: char) -> usize {
-    if char < '\u{1100}' || ('\u{2000}'..'\u{2e80}').contains(&char) { 1 } else { 2 }
+    char.width().unwrap_or_default().max(1)
 }
 
 fn format_duration(time: Duration) -> String {
