@@ -78,7 +78,8 @@ class Retry:
         max: The longest wait.
         factor: Multiplies the wait after each attempt.
         jitter: Lengthens each wait by a random part of up to a half, so that sessions which fail together do not retry
-            together, but never beyond `max`. The test kit waits without jitter.
+            together, but never beyond `max`. A constant wait, whose `initial` reaches `max`, is up to a tenth longer. The
+            test kit waits without jitter.
         then: What follows the last attempt. "raise" gives the error to the caller. "pause" pauses the session inside the
             step, so no `finally` block has run. A resume makes as many attempts again, and a repair can supply the result.
     """
@@ -150,7 +151,7 @@ class Retry:
         # An earlier release may have recorded this policy.
         if not getattr(self, "jitter", False):
             return delay
-        longest = max(delay, min(1.5 * delay, self.max))
+        longest = 1.1 * delay if self.initial >= self.max else max(delay, min(1.5 * delay, self.max))
         return longest - draw * (longest - delay)
 
     def __repr__(self) -> str:

@@ -70,7 +70,8 @@ impl Retry {
     }
 
     /// Whether each wait is longer by a random part of up to a half, so that sessions which fail together do not retry together. It
-    /// never exceeds [`max`](Self::max). The [test kit](crate::testing) waits without jitter.
+    /// never exceeds [`max`](Self::max), except that a constant wait, whose `initial` reaches `max`, is up to a tenth longer.
+    /// The [test kit](crate::testing) waits without jitter.
     pub fn jitter(self, jitter: bool) -> Self {
         Retry { jitter, ..self }
     }
@@ -114,7 +115,11 @@ impl Retry {
         if !self.jitter {
             return delay;
         }
-        let longest = delay.saturating_add(delay / 2).min(self.max);
+        let longest = if self.initial >= self.max {
+            delay.saturating_add(delay / 10)
+        } else {
+            delay.saturating_add(delay / 2).min(self.max)
+        };
         longest.saturating_sub(longest.saturating_sub(delay).mul_f64(f64::from(draw) / f64::from(u16::MAX)))
     }
 }
@@ -148,6 +153,7 @@ mod tests {
         let retry = Retry::default().initial(Duration::from_secs(2)).max(Duration::from_secs(9));
         let range = |retry: &Retry, attempt| [u16::MAX, 0].map(|draw| retry.spread_delay(attempt, draw).as_millis());
         assert_eq!([1, 2, 3, 99].map(|it| range(&retry, it)), [[2000, 3000], [4000, 6000], [8000, 9000], [9000, 9000]]);
+        assert_eq!(range(&retry.clone().max(Duration::from_secs(2)), 3), [2000, 2200]);
         assert_eq!(range(&retry.jitter(false), 3), [8000, 8000]);
     }
 }

@@ -50,7 +50,8 @@ export interface Retry {
   factor?: number;
   /**
    * Lengthens each wait by a random part of up to a half, so that sessions which fail together do not retry together, but never
-   * beyond `max`. The test kit waits without jitter. Default: true.
+   * beyond `max`. A constant wait, whose `initial` reaches `max`, is up to a tenth longer. The test kit waits without jitter.
+   * Default: true.
    */
   jitter?: boolean;
   /**
@@ -100,7 +101,7 @@ export class RetryPolicy {
   delayMs(attempt: number, draw?: number): number {
     const number = this.#pauses ? attempt % this.#attempts || 1 : attempt;
     const ms = this.#initialMs && Math.min(this.#initialMs * this.#factor ** (number - 1), this.#maxMs);
-    const longestMs = Math.min(1.5 * ms, this.#maxMs);
+    const longestMs = this.#initialMs >= this.#maxMs ? 1.1 * ms : Math.min(1.5 * ms, this.#maxMs);
     return Math.round(this.#jitter && draw !== undefined ? longestMs - draw * (longestMs - ms) : ms);
   }
 

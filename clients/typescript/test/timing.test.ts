@@ -1,7 +1,9 @@
 /** The jitter of retries, and the time that a step has left. */
 
 import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
 
+import { milliseconds } from "../src/durations.js";
 import { type Retry, RetryAfter, remainingTime } from "../src/index.js";
 import { RetryPolicy } from "../src/retry.js";
 import { Agent, appOf, only, resultOf } from "./agent.js";
@@ -21,6 +23,7 @@ test("the wait before a retry depends on the session, unless the policy forbids 
   assert.equal(await backoffMs("ab", { jitter: false }), HOUR_MS);
   const policy = new RetryPolicy({ initial: 2000, max: 9000 });
   assert.deepEqual([1, 3, 9].map((attempt) => [1, 0].map((draw) => policy.delayMs(attempt, draw))), [[2000, 3000], [8000, 9000], [9000, 9000]]);
+  assert.deepEqual([1, 0].map((draw) => new RetryPolicy({ initial: 2000, max: 2000 }).delayMs(3, draw)), [2000, 2200]);
 });
 
 test("a step sees the nearest timeout", async () => {
@@ -40,4 +43,16 @@ test("a Retry-After header gives a delay, also if it is negative, empty, repeate
   const odd = ["", "30, 90", "Sun Nov  6 08:49:37 1994", "1700000000"];
   assert.deepEqual(odd.map((header) => new RetryAfter(header).retryAfterMs), [1000, 90000, 0, 0]);
   assert.throws(() => new RetryAfter("-soon"), /not a duration/);
+});
+
+test("a duration is the sum of its parts, for each seed", () => {
+  const units = Object.entries({ ms: 1, Seconds: 1000, min: 60_000, H: HOUR_MS, days: 24 * HOUR_MS });
+  for (let seed = 0; seed < 200; seed++) {
+    const draws = createHash("sha256").update(String(seed)).digest();
+    const gap = seed % 2 === 0 ? "" : " ";
+    const parts = units.map(([unit, ms], at) => ({ unit, ms, count: draws.readUInt16BE(2 * at) / 4 })).slice(seed % units.length);
+    const text = parts.map(({ count, unit }) => `${count}${gap}${unit}`).join(gap);
+    assert.equal(milliseconds(text), Math.ceil(parts.reduce((sum, { count, ms }) => sum + count * ms, 0)), text);
+    for (const rest of [" 5", ",", " 5M", " ago"]) assert.throws(() => milliseconds(text + rest), /not a duration|ambiguous/);
+  }
 });
