@@ -5,9 +5,10 @@ import assert from "node:assert/strict";
 import { encode } from "../src/codecs/plain.js";
 import { operandsOf } from "../src/source/text.js";
 import { type RoleFunction, step } from "../src/index.js";
-import type { Start } from "../src/worker/transport/frames.js";
+import type { Signature, Start } from "../src/worker/transport/frames.js";
 import { Agent, type Frame, appOf, memosOf, only, resultOf } from "./agent.js";
 import { test } from "./limit.js";
+import { pay } from "./prices.js";
 
 const MATCHING = { ledger: { matching: {} } };
 
@@ -109,10 +110,21 @@ test("an arrow function signs its numbers, however a minifier writes them", asyn
   assert.deepEqual(numbers("() => { return charge(1000); }"), []);
   const signed = async (price: number): Promise<unknown> => {
     const agent = new Agent(appOf((ctx) => ctx.step("charge", () => Math.max(price, 1))));
-    return only(await agent.start(MATCHING), "step").call?.signature?.arguments.find(([name]) => name.startsWith("constants"))?.[1];
+    return only(await agent.start(MATCHING), "step").call?.signature?.arguments.find(([name]) => name.startsWith("constants of its"))?.[1];
   };
   assert.equal(await signed(1000), await signed(1000));
   assert.notEqual(await signed(1000), await signed(1500));
+});
+
+test("an arrow function signs the numbers of its own module, and a replay always compares its literals", async () => {
+  const signed = async (role: RoleFunction): Promise<Signature | undefined> => {
+    const frames = await new Agent(appOf(role)).start({ ledger: { matching: { recorded: { answers: 1 } } } });
+    return only(frames, "step").call?.signature;
+  };
+  const [first, second] = [await signed((ctx) => pay(ctx, 1000, "first")), await signed((ctx) => pay(ctx, 1500, "second"))];
+  assert.notDeepEqual(first?.arguments, second?.arguments);
+  const literal = await signed((ctx) => ctx.step("charge", () => Math.abs(1000)));
+  assert.deepEqual([literal?.arguments.length, literal?.varies ?? []], [1, []]);
 });
 
 test("a signal with an unknown field beside a default stops only a role whose code has changed", async () => {

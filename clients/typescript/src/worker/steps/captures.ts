@@ -38,6 +38,8 @@ interface Surroundings {
 
 /** The names and texts of the steps that capture nothing of their roles. */
 const independent = new Set<string>();
+/** By the names and texts of steps. */
+const modules = new Map<string, Record<string, unknown>>();
 const surroundings = new WeakMap<object, Surroundings>();
 /** Passes values to and from the inspector. */
 const bridge: { subject?: unknown; scopes?: Scope[] } = {};
@@ -67,11 +69,21 @@ export class Captures {
     });
   }
 
-  /** The numbers in an arrow function without a block, with those of the module's variables that it names. */
-  constants(): number[] {
+  /** The numbers in an arrow function without a block, and those in the variables of its module that it names. */
+  constants(): { literals: number[]; named: number[] } {
+    const operands = operandsOf(this.fn);
+    const names = operands.filter((it): it is string => typeof it === "string" && !this.#variables.has(it));
     const { variables } = surroundingsOf(this.role);
-    const values = operandsOf(this.fn).map((it) => (typeof it === "string" && !this.#variables.has(it) ? variables.get(it) : it));
-    return values.filter((it): it is number => typeof it === "number");
+    const named = names.map((name) => (variables.has(name) ? variables.get(name) : this.#module()[name]));
+    return { literals: operands.filter(isNumber), named: named.filter(isNumber) };
+  }
+
+  /** The variables of the function's own module, which need not be that of the role. */
+  #module(): Record<string, unknown> {
+    const key = `${this.step} ${textOf(this.fn)}`;
+    const variables = modules.get(key) ?? scopesOf(this.fn).at(-1)?.object ?? {};
+    if (modules.size < REMEMBERED_FUNCTIONS) modules.set(key, variables);
+    return variables;
   }
 
   /** Returns a function that names a variable which has changed since. If the role has run meanwhile, only the step's own targets count. */
@@ -151,6 +163,10 @@ function partsOf(root: unknown, resources: ReadonlySet<unknown>, limit: number):
     }
   }
   return parts;
+}
+
+function isNumber(value: unknown): value is number {
+  return typeof value === "number";
 }
 
 function surroundingsOf(role: object): Surroundings {

@@ -13,6 +13,7 @@ import { boundCall, idOf } from "./declarations.js";
 
 const REMEMBERED_RACES = 256;
 const CONSTANTS = "constants of the function";
+const MODULE_CONSTANTS = "constants of its module";
 
 export function checkVaries(step: string, varies: unknown): void {
   const isValid = (it: unknown): boolean => (typeof it === "string" && it !== "") || (Number.isInteger(it) && Number(it) >= 0);
@@ -35,13 +36,14 @@ export class StepSigner {
     const list = bound ? positional(bound.values, parametersOf(bound.declaration.run)) : declared(args);
     if (bound && args !== undefined) list.push({ name: "(args)", value: args });
     if (!bound && args === undefined) list.push(...(captures?.comparable() ?? []).map(captured));
-    const constants = (!bound && args === undefined && captures?.constants()) || [];
-    if (constants.length > 0) {
-      list.push({ name: CONSTANTS, value: constants, isOptional: true });
+    const { literals = [], named = [] } = (!bound && args === undefined && captures?.constants()) || {};
+    if (literals.length > 0) list.push({ name: CONSTANTS, value: literals, isOptional: true });
+    if (named.length > 0) {
+      list.push({ name: MODULE_CONSTANTS, value: named, isOptional: true });
       decodings.noteCode();
     }
     // Unless the code has changed, another number in a module's variable is the state of this process.
-    const exempt = constants.length > 0 && !decodings.isEdited && backlog.isOutstanding(0) ? [CONSTANTS] : [];
+    const exempt = named.length > 0 && !decodings.isEdited && backlog.isOutstanding(0) ? [MODULE_CONSTANTS] : [];
     const { signature, unused } = signatures.sign(list, [...varies.map(String), ...exempt]);
     for (const entry of unused) {
       link.warnOnce(`step \`${name}\` has no argument or field \`${entry}\`, which \`varies\` lists; in minified code, list its position`);
