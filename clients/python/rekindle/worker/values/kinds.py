@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import io
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
@@ -156,6 +157,17 @@ def _read_array(array: Any) -> list[Any]:
     return [crc32(array.reshape(-1).view("uint8") if array.flags.c_contiguous else array.tobytes())]
 
 
+def _read_buffer(buffer: Any) -> list[Any]:
+    return [] if buffer.closed else list(buffer.__getstate__()[:-1])
+
+
+def _write_buffer(buffer: Any, items: list[Any]) -> None:
+    if items:
+        buffer.__setstate__((*items, None))
+    else:
+        buffer.close()
+
+
 def can_assign(value: object) -> bool:
     """Whether its codec can repeat a change."""
     codec = custom.find(type(value))
@@ -206,6 +218,8 @@ def of_class(cls: type, is_whole: bool) -> Kind | None:
         if issubclass(cls, bases):
             kind = SET if is_whole and issubclass(cls, set) else kind
             return _with_attributes(kind) if is_whole and cls.__dictoffset__ and is_own(sys.modules.get(cls.__module__)) else kind
+    if is_whole and cls in (io.BytesIO, io.StringIO):
+        return Kind(_read_buffer, _write_buffer)
     names = lineage(cls)
     if "numpy.ndarray" in names:
         return None if "numpy.MaskedArray" in names else _WHOLE_ARRAY if is_whole else _ARRAY

@@ -1,6 +1,7 @@
 """A change that a replay could not repeat pauses the first run. Any other is repeated."""
 
 import asyncio
+import io
 import threading
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -223,3 +224,20 @@ def test_concurrent_steps_may_share_the_client_of_a_library() -> None:
         return await asyncio.gather(*(ctx.step("get", lambda: http.get("http://provider.test").status_code) for _ in range(2)))
 
     assert run(body) == [200, 200]
+
+
+@pytest.mark.parametrize(("make", "row"), [(io.StringIO, "a\r\n"), (io.BytesIO, b"a\r\n")])
+def test_a_replay_repeats_what_steps_did_to_a_buffer(make: Any, row: Any) -> None:
+    async def body(ctx: Context) -> Any:
+        buffer = make()
+        await ctx.step("header", buffer.write, row)
+        await ctx.step("rows", lambda: buffer.writelines([row, row]))
+        buffer.seek(0)
+        await ctx.step("peek", make.readline, buffer)
+        await ctx.sleep("1h")
+        rest = buffer.read()
+        await ctx.step("close", buffer.close)
+        await ctx.sleep("1h")
+        return [rest == 2 * row, buffer.closed]
+
+    assert run(body) == [True, True]
