@@ -222,12 +222,13 @@ class Instance:
             self.note("late", op["id"])
 
     async def _guard(self, op: Op, seconds: float) -> None:
-        """Reads the real wall clock, but only to skip a timer that is due."""
+        """Reads the real wall clock, but only to skip an open timer that is due."""
         due = self._ctx.now() + timedelta(seconds=seconds)
-        if due > contextvars.Context().run(datetime.now, timezone.utc):
+        if _has_noted(self._path, "waited", op["id"]) or due > contextvars.Context().run(datetime.now, timezone.utc):
             waits = [self._ctx.sleep(due), *([self._ctx.signal(f"signal-{op['id']}")] if op["variant"] else [])]
             for loser in (await asyncio.wait(list(map(self._spawn, waits)), return_when=asyncio.FIRST_COMPLETED))[1]:
                 loser.cancel()
+            self.note("waited", op["id"])
         else:
             self.note("due", op["id"])
         await self._run_all(op["blocks"][0])
