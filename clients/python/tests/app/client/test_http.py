@@ -206,3 +206,12 @@ def test_the_openapi_document_matches_the_server(api):
     session = api.get("/sessions/documented").json()
     assert set(session) == {*schemas["Summary"]["required"], *schemas["Session"]["allOf"][1]["required"]}
     assert set(session["steps"][0]) == set(schemas["Step"]["required"])
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_body_may_have_a_byte_order_mark(api: httpx.Client, encoding: str) -> None:
+    body = json.dumps({"id": f"Zoë-{encoding}", "delay_ms": 3_600_000}, ensure_ascii=False)
+    assert api.post("/apps/shop/sessions", content=body.encode(encoding)).is_success
+    assert api.get(f"/sessions/Zoë-{encoding}").is_success
+    refused = api.post("/apps/shop/sessions", content=body.encode("cp1252"))
+    assert error(refused) == (400, "INVALID") and "save it as UTF-8" in refused.text
