@@ -112,7 +112,7 @@ mod tests {
         let mut said = String::new();
         tokio::select! {
             _ = door.accept() => panic!("there was no place"),
-            read = late.read_to_string(&mut said) => _ = read.expect("no reset"),
+            read = late.read_to_string(&mut said) => assert!(read.expect("no reset") > 0),
         }
         assert!(said.starts_with("HTTP/1.1 503 ") && said.contains("Retry-After: 1"), "{said}");
         inside.pop();
