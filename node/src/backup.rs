@@ -31,6 +31,7 @@ pub use self::survivor::Survivor;
 use crate::error::StartError;
 use crate::membership::participation::{self, ClusterIdentity};
 use crate::raft::history::pages::References;
+use crate::raft::history::residue;
 use crate::raft::store::replay::apply_offline;
 use crate::raft::store::restore;
 use crate::state::history_buffer::{HistoryBuffer, PREFIX, TABLE, on_disk};
@@ -259,6 +260,7 @@ impl Restoration {
             disk.write(&history, Durability::Buffered)?;
             if !is_exact {
                 audit(disk, &mut state, restored.from.index)?;
+                disk.write(&[residue::unknown()], Durability::Buffered)?;
             }
             let (buffer, index) = (HistoryBuffer::default(), restored.from.index + INDEX_GAP);
             buffer.push_effects(index, state.restore_into_new_cluster(node, &rand::random()));

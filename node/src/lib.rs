@@ -46,7 +46,7 @@ pub use services::cluster::observer::{Observer, Recovered};
 pub use start::{RunningNode, start, start_with};
 pub use storage::free_space::FreeSpace;
 pub use storage::writer::WriterMode;
-pub use storage::{Disk, Durability, FrozenTable, Op, Table, Visit};
+pub use storage::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
 
 /// The leader's decisions about apps that need no running node, for a cluster that is simulated in one thread.
 pub mod apps {

@@ -7,7 +7,8 @@
 //!
 //! Keys that begin with 255 are derived by each node, and are never sent or saved: `255, 0` has the [`Marks`], `255, 1` the list of
 //! [`changes`], and `255, 2` the [`search_index`]. `255, 3` exists once that has the term for orphaned steps, which earlier releases lack.
-//! `255, 4` exists once its terms are hashed with the secret of an encrypted disk. `255, 5` lists the [`offloaded`] sessions' records.
+//! `255, 4` exists once its terms are hashed with the secret of an encrypted disk. `255, 5` lists the [`offloaded`] sessions' records,
+//! and `255, 6` has the [`residue`].
 
 pub(crate) mod catch_up;
 mod changes;
@@ -15,6 +16,7 @@ pub(super) mod fragments;
 pub(super) mod lookups;
 pub(crate) mod offloaded;
 pub(crate) mod pages;
+pub(crate) mod residue;
 pub(crate) mod search_index;
 #[cfg(test)]
 mod tests;
@@ -28,17 +30,20 @@ use bytes::Bytes;
 use rekindle_proto::payload::Format;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::history::{self, Finished, Store};
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::SessionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
+use self::residue::Residue;
 use self::search_index::Terms;
 use super::store::log_store::corrupt;
 use crate::runtime::threads::run_blocking;
 use crate::state::history_buffer::{HistoryBuffer, PREFIX, TABLE, Writes, covers, on_disk, op};
 use crate::state::replica::Replica;
+use crate::storage::records::enable_chunks;
 use crate::storage::writer::Writer;
-use crate::storage::{Disk, Durability, Op, Visit};
+use crate::storage::{Disk, Durability, Op, Span, Table, Visit};
 
 const MARKS: Format = Format::disk("history's marks", 1);
 const MARKS_KEY: &[u8] = &[u8::MAX, 0];
@@ -72,6 +77,7 @@ struct Progress {
     flushed: u64,
     copy: Option<catch_up::PartialCopy>,
     assembly: fragments::Assembly,
+    residue: Residue,
 }
 
 /// How much the derived keys cover.
@@ -96,7 +102,7 @@ impl HistoryStore {
             // Labels can be guessed from an index that was written before the disk was encrypted.
             let (from, to) = (on_disk(&search_index::INDEX), on_disk(KEYED_TERMS_KEY));
             disk.write(&[Op::DeleteRange { table: TABLE, from, to }], Durability::Synced)?;
-            if run_blocking(|| disk.scrub())? {
+            if run_blocking(|| disk.scrub(&Table::ALL.map(Span::of)))? {
                 disk.write(&[op(KEYED_TERMS_KEY, Some(Bytes::new()))], Durability::Synced)?;
             }
         }
@@ -108,7 +114,8 @@ impl HistoryStore {
             marks.unindexed_from = Some(Vec::new());
         }
         let is_indexed = Arc::new(AtomicBool::new(marks.as_ref().is_some_and(|it| it.unindexed_from.is_none())));
-        let progress = Arc::new(Mutex::new(Progress { marks, ..Progress::default() }));
+        let residue = Residue::load(disk.as_ref())?;
+        let progress = Arc::new(Mutex::new(Progress { marks, residue, ..Progress::default() }));
         Ok(HistoryStore { disk, writer, replica, progress, is_indexed, terms: Terms(hash_key), sweeps: Arc::default() })
     }
 
@@ -161,12 +168,16 @@ impl HistoryStore {
         Ok(marks.put())
     }
 
-    /// The operations that store `writes` and keep the search index in step.
-    fn ops(&self, progress: &Progress, writes: &Writes) -> io::Result<Vec<Op>> {
+    /// The operations that store `writes`, and keep the search index and the residue in step.
+    fn ops(&self, progress: &mut Progress, writes: &Writes) -> io::Result<Vec<Op>> {
         run_blocking(|| {
             let mut ops = writes.ops();
+            if self.replica.state().level().has(Feature::IncrementalStorage) {
+                ops.splice(..0, enable_chunks(&ops));
+            }
             if progress.marks.is_some() {
-                ops.extend(self.terms.updates(writes, |key| self.get_on_disk(key))?);
+                let (updates, removed) = self.terms.updates(writes, |key| self.get_on_disk(key))?;
+                ops.extend(updates.into_iter().chain(progress.residue.add(removed)));
             }
             Ok(ops)
         })

@@ -29,7 +29,7 @@ use super::capacity::{Capacity, stored_bytes};
 use crate::state::app_metrics::AppMetrics;
 use crate::state::leadership::{Leadership, Progress};
 use crate::state::session_metrics::SessionMetrics;
-use crate::storage::{Disk, Durability, FrozenTable, Op, Table, Visit};
+use crate::storage::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
 
 /// 50 µs to 3 s, each twice the one before.
 fn short() -> Histogram {
@@ -394,8 +394,8 @@ impl Disk for MeasuredDisk {
         self.disk.reclaim(table, from, to)
     }
 
-    fn scrub(&self) -> io::Result<bool> {
-        self.disk.scrub()
+    fn scrub(&self, spans: &[Span]) -> io::Result<bool> {
+        self.disk.scrub(spans)
     }
 
     fn hash_key(&self) -> Option<[u8; 32]> {

@@ -7,14 +7,21 @@ use std::io;
 
 use tokio::sync::watch;
 
+/// Whether an error means that stored bytes have changed.
+pub(super) fn is_damage(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::InvalidData
+}
+
 /// The first read that failed. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Damage(watch::Sender<Option<String>>);
 
 impl Damage {
-    /// Returns the result of a read, and records it if it is the first error.
+    /// Returns the result of a read, and records it if it is the first error. An interrupted read can be repeated.
     pub(crate) fn note<T>(&self, read: io::Result<T>) -> io::Result<T> {
-        if let Err(error) = &read {
+        if let Err(error) = &read
+            && error.kind() != io::ErrorKind::Interrupted
+        {
             self.0.send_modify(|first| _ = first.get_or_insert_with(|| error.to_string()));
         }
         read

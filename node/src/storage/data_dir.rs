@@ -7,18 +7,20 @@
 //! switches to the encrypted database, or to another root key, in one step.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rekindle_files::{Links, ignore_missing};
+use rekindle_files::Links;
 use rekindle_net::encryption::{self, DataKey, KeyError};
 use rekindle_statemachine::ids::NodeId;
 
 use crate::error::StartError;
 use crate::storage::encrypted::EncryptedDisk;
 use crate::storage::free_space::Limits;
-use crate::storage::rocks::{Create, OpenError, RocksDisk};
+use crate::storage::records::RecordDisk;
+use crate::storage::renewal::RenewableDisk;
+use crate::storage::rocks::{self, Mode, OpenError, RocksDisk};
 use crate::storage::{Disk, Durability, Op, Table, copy, removal};
 
 const IDENTITY: &str = "IDENTITY";
@@ -59,12 +61,12 @@ pub(crate) fn open(folder: &Path, cluster: &str, id: NodeId, limits: Limits) -> 
     let (wrapped, known) = split_key(&known);
     check(folder, known, &own)?;
     let key = wrapped.map(|key| DataKey::open(key.as_bytes())).transpose().map_err(|error| key_error(folder, error))?;
-    let disk = open_database(folder, key.as_ref(), Create::Never, limits)?;
+    let disk = open_database(folder, key.as_ref(), Mode::Existing, limits)?;
     if let Some(key) = &key {
         if wrapped != Some(key.wrapped.as_str()) {
             write_identity(folder, &own, Some(key)).map_err(io)?;
         }
-        remove_database(folder, DATABASE).map_err(io)?;
+        rocks::remove(&folder.join(DATABASE)).map_err(io)?;
     }
     Ok(disk)
 }
@@ -75,8 +77,7 @@ fn create(folder: &Path, own: &str, limits: Limits) -> Result<Arc<dyn Disk>, Sta
     let key = DataKey::create().map_err(|error| key_error(folder, error))?;
     let (wanted, other) = if key.is_some() { (ENCRYPTED_DATABASE, DATABASE) } else { (DATABASE, ENCRYPTED_DATABASE) };
     let open_empty = |name: &str| -> Result<RocksDisk, StartError> {
-        let disk =
-            RocksDisk::open(&folder.join(name), Create::IfMissing, limits).map_err(|error| refused(folder, error))?;
+        let disk = RocksDisk::open(&folder.join(name), Mode::Create, limits).map_err(|error| refused(folder, error))?;
         if is_empty(&disk).map_err(io)? {
             return Ok(disk);
         }
@@ -88,7 +89,7 @@ fn create(folder: &Path, own: &str, limits: Limits) -> Result<Arc<dyn Disk>, Sta
     }
     let disk = open_empty(wanted)?;
     write_identity(folder, own, key.as_ref()).map_err(io)?;
-    Ok(with_key(disk, key.as_ref()))
+    with_layers(disk, folder, key.as_ref(), limits)
 }
 
 /// Encrypts a directory that was used without a key, if this process has one. [`open`] then removes the plain database.
@@ -106,8 +107,8 @@ pub(crate) fn encrypt(folder: &Path, cluster: &str, id: NodeId, limits: Limits) 
         return Ok(false);
     }
     tracing::info!("encrypting the data directory");
-    remove_database(folder, ENCRYPTED_DATABASE).map_err(io)?;
-    let encrypted = open_database(folder, key.as_ref(), Create::IfMissing, limits)?;
+    rocks::remove(&folder.join(ENCRYPTED_DATABASE)).map_err(io)?;
+    let encrypted = open_database(folder, key.as_ref(), Mode::Create, limits)?;
     for table in Table::ALL {
         copy(plain.as_ref(), encrypted.as_ref(), table, (&b""[..], &[u8::MAX][..])).map_err(io)?;
     }
@@ -118,25 +119,36 @@ pub(crate) fn encrypt(folder: &Path, cluster: &str, id: NodeId, limits: Limits) 
 fn open_database(
     folder: &Path,
     key: Option<&DataKey>,
-    create: Create,
+    mode: Mode,
     limits: Limits,
 ) -> Result<Arc<dyn Disk>, StartError> {
-    let path = folder.join(if key.is_some() { ENCRYPTED_DATABASE } else { DATABASE });
-    let disk = RocksDisk::open(&path, create, limits).map_err(|error| refused(folder, error))?;
-    Ok(with_key(disk, key))
+    let disk = RocksDisk::open(&database_path(folder, key), mode, limits).map_err(|error| refused(folder, error))?;
+    with_layers(disk, folder, key, limits)
 }
 
-fn with_key(disk: RocksDisk, key: Option<&DataKey>) -> Arc<dyn Disk> {
-    let disk: Arc<dyn Disk> = Arc::new(disk);
-    let Some(key) = key else { return disk };
-    Arc::new(EncryptedDisk { disk, cipher: key.cipher.clone() })
+fn database_path(folder: &Path, key: Option<&DataKey>) -> PathBuf {
+    folder.join(if key.is_some() { ENCRYPTED_DATABASE } else { DATABASE })
 }
 
-/// Removes a database and its sync mark, if they exist.
-fn remove_database(folder: &Path, name: &str) -> io::Result<()> {
-    let path = folder.join(name);
-    let mark = ignore_missing(std::fs::remove_file(path.with_extension("synced")));
-    mark.and(ignore_missing(std::fs::remove_dir_all(&path)))
+fn with_layers(
+    disk: RocksDisk,
+    folder: &Path,
+    key: Option<&DataKey>,
+    limits: Limits,
+) -> Result<Arc<dyn Disk>, StartError> {
+    let cipher = key.map(|key| key.cipher.clone());
+    let wrap = move |disk: RocksDisk| -> io::Result<Arc<dyn Disk>> {
+        let mut disk: Arc<dyn Disk> = Arc::new(disk);
+        if let Some(cipher) = cipher.clone() {
+            disk = Arc::new(EncryptedDisk { disk, cipher });
+        }
+        Ok(Arc::new(RecordDisk::open(disk)?))
+    };
+    let disk =
+        wrap(disk).map_err(|error| StartError::Corrupt { path: folder.to_owned(), reason: error.to_string() })?;
+    let open = move |path: &Path, mode| wrap(RocksDisk::open(path, mode, limits).map_err(io::Error::other)?);
+    let disk = RenewableDisk::new(disk, database_path(folder, key), Box::new(open), limits.low + limits.reserve);
+    Ok(Arc::new(disk.map_err(|source| StartError::DataDir { path: folder.to_owned(), source })?))
 }
 
 /// Creates a node's data directory. `write` may write to the disk directly; the operations that it returns are then
@@ -154,7 +166,7 @@ pub(crate) fn fill(
     let key = DataKey::create().map_err(|error| key_error(folder, error))?;
     claim(folder).map_err(io)?;
     let limits = Limits::of(rekindle_files::volume(folder).map_err(io)?.total, None);
-    let disk = open_database(folder, key.as_ref(), Create::IfMissing, limits)?;
+    let disk = open_database(folder, key.as_ref(), Mode::Create, limits)?;
     // This marker makes the database non-empty, so no node adopts it while the identity file is missing.
     let begun = Bytes::from_static(b"unfinished");
     let end = Bytes::from_static(b"unfinished\0");

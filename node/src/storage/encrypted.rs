@@ -12,7 +12,7 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use rekindle_net::encryption::Cipher;
 
-use super::{Disk, Durability, FrozenTable, Op, Table, Visit};
+use super::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
 
 const UNCOMPRESSED: u8 = 0;
 const DEFLATED: u8 = 1;
@@ -103,8 +103,8 @@ impl Disk for EncryptedDisk {
         self.disk.reclaim(table, from, to)
     }
 
-    fn scrub(&self) -> io::Result<bool> {
-        self.disk.scrub()
+    fn scrub(&self, spans: &[Span]) -> io::Result<bool> {
+        self.disk.scrub(spans)
     }
 
     fn hash_key(&self) -> Option<[u8; 32]> {
@@ -138,6 +138,10 @@ struct EncryptedTable {
 }
 
 impl FrozenTable for EncryptedTable {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        self.frozen.get(key)?.map(|record| decrypt(&self.cipher, self.table, key, &record)).transpose()
+    }
+
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()> {
         scan_decrypted(&self.cipher, self.table, visit, |visit| self.frozen.scan(from, to, visit))
     }

@@ -6,16 +6,20 @@
 //! Invariants
 //! * writes happen in the order in which they are given to the [`Writer`](writer::Writer), those of one job atomically;
 //! * after a write with [`Durability::Synced`] has returned, it and everything before it survives a crash;
-//! * a failed write is never retried, because its effect on the disk is unknown.
+//! * a failed write is never retried, because its effect on the disk is unknown. Only [`renewal`] repeats one that the database has rejected.
 
 pub(crate) mod corruption;
 pub(crate) mod data_dir;
 mod encrypted;
 pub(crate) mod free_space;
+pub(crate) mod records;
 mod removal;
+mod renewal;
 pub(crate) mod reserve;
 pub(crate) mod rocks;
 mod sync_mark;
+#[cfg(test)]
+mod tests;
 pub(crate) mod writer;
 
 use std::collections::BTreeMap;
@@ -59,6 +63,21 @@ pub enum Op {
     },
 }
 
+/// The keys of a table in `from..to`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Span {
+    pub table: Table,
+    pub from: Bytes,
+    pub to: Bytes,
+}
+
+impl Span {
+    /// The whole table.
+    pub(crate) fn of(table: Table) -> Self {
+        Span { table, from: Bytes::new(), to: Bytes::from_static(&[u8::MAX]) }
+    }
+}
+
 /// Whether a write must survive a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Durability {
@@ -90,8 +109,9 @@ pub trait Disk: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Rewrites the files, and returns whether none is left that may hold a value which was deleted or replaced before the call.
-    fn scrub(&self) -> io::Result<bool> {
+    /// Rewrites the files of these spans, which are sorted within each table. Returns whether no file is left that may hold a value of
+    /// theirs which was deleted or replaced before the call.
+    fn scrub(&self, _spans: &[Span]) -> io::Result<bool> {
         Ok(true)
     }
 
@@ -148,11 +168,18 @@ pub(crate) fn copy(source: &dyn Disk, target: &dyn Disk, table: Table, (from, to
 
 /// A table as it was when [`Disk::freeze`] was called.
 pub trait FrozenTable: Send {
+    /// See [`Disk::get`].
+    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
+
     /// See [`Disk::scan`].
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()>;
 }
 
 impl FrozenTable for BTreeMap<Vec<u8>, Vec<u8>> {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        Ok(BTreeMap::get(self, key).cloned())
+    }
+
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()> {
         let mut pairs = self.range(from.to_vec()..).take_while(|(key, _)| key.as_slice() < to);
         let _ = pairs.try_for_each(|(key, value)| visit(key, value));

@@ -4,6 +4,7 @@
 //! crash is accepted, and any other corruption is refused. The [`Mark`] beside the database distinguishes a torn tail
 //! from a synced tail that is missing.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,7 +22,7 @@ use rocksdb::{
 use super::free_space::Limits;
 use super::sync_mark::Mark;
 use super::writer::size;
-use super::{Disk, Durability, FrozenTable, Op, Table, Visit};
+use super::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
 
 /// The number of `RocksDB` info log files that are kept.
 const INFO_LOGS: usize = 4;
@@ -58,11 +59,14 @@ pub(crate) enum OpenError {
     Io(String),
 }
 
-/// Whether to create the database if it does not exist.
+/// How to open a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Create {
-    IfMissing,
-    Never,
+pub(crate) enum Mode {
+    /// Creates it if it does not exist.
+    Create,
+    Existing,
+    /// For an existing one with a block that no compaction can read.
+    WithoutCompactions,
 }
 
 pub(crate) struct RocksDisk {
@@ -81,6 +85,11 @@ self_cell::self_cell!(
 );
 
 impl FrozenTable for (OwnedSnapshot, Table) {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        let (snapshot, table) = self;
+        snapshot.borrow_dependent().get_cf(snapshot.borrow_owner().family(*table)?, key).map_err(io_error)
+    }
+
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()> {
         let ((snapshot, table), mut options) = (self, ReadOptions::default());
         options.set_snapshot(snapshot.borrow_dependent());
@@ -90,7 +99,7 @@ impl FrozenTable for (OwnedSnapshot, Table) {
 }
 
 impl Table {
-    pub(super) const ALL: [Table; 3] = [Table::Meta, Table::Log, Table::Snapshot];
+    pub(crate) const ALL: [Table; 3] = [Table::Meta, Table::Log, Table::Snapshot];
 
     fn name(self) -> &'static str {
         match self {
@@ -102,8 +111,8 @@ impl Table {
 }
 
 impl RocksDisk {
-    pub(crate) fn open(folder: &Path, create: Create, limits: Limits) -> Result<Self, OpenError> {
-        let make = create == Create::IfMissing;
+    pub(crate) fn open(folder: &Path, mode: Mode, limits: Limits) -> Result<Self, OpenError> {
+        let make = mode == Mode::Create;
         let mut options = Options::default();
         options.create_if_missing(make);
         options.create_missing_column_families(make);
@@ -119,15 +128,16 @@ impl RocksDisk {
         options.set_max_manifest_file_size(MANIFEST_BYTES);
         let cache = Cache::new_lru_cache(CACHE_BYTES);
         let family = |table: Table| {
-            let is_compressed = compression_mark(folder, table).exists();
-            ColumnFamilyDescriptor::new(table.name(), family_options(table, limits, &cache, is_compressed))
+            let mut options = family_options(table, limits, &cache, is_compressed(folder, table));
+            options.set_disable_auto_compactions(mode == Mode::WithoutCompactions);
+            ColumnFamilyDescriptor::new(table.name(), options)
         };
         let families = || Table::ALL.map(family);
         let open = || DB::open_cf_descriptors(&options, folder, families());
         let db = open_despite_torn_log(folder, open, |error| error.kind() == ErrorKind::Corruption)
             .map_err(|error| open_error(&error))?;
         ignore_missing(fs::remove_file(unfinished(&db))).map_err(|error| OpenError::Io(error.to_string()))?;
-        let marked = Mark::open(&folder.with_extension("synced"));
+        let marked = Mark::open(&mark_path(folder));
         let (mark, synced) = marked.map_err(|error| OpenError::Io(format!("the mark of the last sync: {error}")))?;
         let found = db.latest_sequence_number();
         match synced {
@@ -181,11 +191,58 @@ impl RocksDisk {
         Ok(files)
     }
 
+    fn count(&self, property: &str) -> io::Result<Option<u64>> {
+        self.db.property_int_value(property).map_err(io_error)
+    }
+
+    /// Joins the spans that lie in the same file of the last level, which would otherwise be rewritten for each.
+    fn joined(&self, spans: &[Span]) -> io::Result<Vec<Span>> {
+        let files = self.db.live_files().map_err(io_error)?;
+        let mut spans = spans.to_vec();
+        spans.dedup_by(|span, earlier| {
+            let own = || files.iter().filter(|file| file.column_family_name == span.table.name());
+            let last_level = own().map(|file| file.level).max();
+            let mut ends =
+                own().filter(|file| Some(file.level) == last_level).filter_map(|file| file.end_key.as_deref());
+            let is_joined = span.table == earlier.table && !ends.any(|end| earlier.to <= end && span.from > end);
+            if is_joined {
+                earlier.to = span.to.clone();
+            }
+            is_joined
+        });
+        Ok(spans)
+    }
+
+    /// Those of these files that exist, and that the database does not list: replaced ones, and the output of a compaction in progress.
+    fn unlisted(&self, mut files: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
+        let live = self.db.live_files().map_err(io_error)?;
+        let live: BTreeSet<_> = live.iter().filter_map(|file| Path::new(&file.name).file_name()).collect();
+        files.retain(|file| file.file_name().is_none_or(|name| !live.contains(name)) && file.exists());
+        Ok(files)
+    }
+
     fn family(&self, table: Table) -> io::Result<&ColumnFamily> {
         self.db
             .cf_handle(table.name())
             .ok_or_else(|| io::Error::other(format!("the database has no table `{}`", table.name())))
     }
+}
+
+/// Removes a closed database and its sync mark, if they exist.
+pub(super) fn remove(folder: &Path) -> io::Result<()> {
+    remove_mark(folder).and(ignore_missing(fs::remove_dir_all(folder)))
+}
+
+pub(super) fn remove_mark(folder: &Path) -> io::Result<()> {
+    ignore_missing(fs::remove_file(mark_path(folder)))
+}
+
+fn mark_path(folder: &Path) -> PathBuf {
+    folder.with_extension("synced")
+}
+
+pub(super) fn is_compressed(folder: &Path, table: Table) -> bool {
+    compression_mark(folder, table).exists()
 }
 
 /// The path of a file that is being written for ingestion.
@@ -225,6 +282,11 @@ fn family_options(table: Table, limits: Limits, cache: &Cache, is_compressed: bo
     options.set_compression_type(if is_compressed { DBCompressionType::Lz4 } else { DBCompressionType::None });
     blocks.set_block_cache(cache);
     if table == Table::Meta {
+        // An erasure rewrites the first level, and a file of each other level with those below it. The defaults are four times as large.
+        options.set_target_file_size_base(buffer);
+        options.set_max_bytes_for_level_base(4 * buffer);
+        // Otherwise a file with a few scattered keys lies above 25 others, and takes them all into its compaction.
+        options.set_max_compaction_bytes(2 * buffer);
         blocks.set_block_size(HISTORY_BLOCK_BYTES);
         // Every start looks up an id that is usually absent. Filters and indexes are partitioned, and share the cache instead of staying
         // in memory for every file.
@@ -304,26 +366,31 @@ impl Disk for RocksDisk {
         self.empty_buffers()
     }
 
-    /// A compaction reports no error, so this checks that every earlier file is gone.
-    fn scrub(&self) -> io::Result<bool> {
+    fn scrub(&self, spans: &[Span]) -> io::Result<bool> {
         // A compaction keeps what a backup in progress can read.
-        if self.db.property_int_value("rocksdb.num-snapshots").map_err(io_error)? != Some(0) {
+        if self.count("rocksdb.num-snapshots")? != Some(0) {
             return Ok(false);
         }
-        let mut earlier = self.files("log")?;
+        // A manual compaction returns no error, but the database counts it.
+        let errors = self.count("rocksdb.background-errors")?;
+        let logs = self.files("log")?;
         Table::ALL.into_iter().try_for_each(|table| self.db.flush_cf(self.family(table)?).map_err(io_error))?;
-        earlier.extend(self.files("sst")?);
         let mut options = CompactOptions::default();
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        for table in Table::ALL {
-            self.db.compact_range_cf_opt(self.family(table)?, None::<&[u8]>, None::<&[u8]>, &options);
+        for Span { table, from, to } in self.joined(spans)? {
+            self.db.compact_range_cf_opt(self.family(table)?, Some(from), Some(to), &options);
+            if self.count("rocksdb.background-errors")? != errors {
+                return Ok(false);
+            }
         }
+        let mut replaced = self.unlisted([logs, self.files("sst")?].concat())?;
         let begun = Instant::now();
-        while earlier.iter().any(|file| file.exists()) {
+        while !replaced.is_empty() {
             if begun.elapsed() > DELETION_TIMEOUT {
                 return Ok(false);
             }
             std::thread::sleep(DELETION_POLL_INTERVAL);
+            replaced = self.unlisted(replaced)?;
         }
         File::open(self.db.path())?.sync_all().map(|()| true)
     }
@@ -360,7 +427,7 @@ mod tests {
     fn deleted_data_is_freed_before_the_write_buffers_fill() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("db");
-        let disk = RocksDisk::open(&path, Create::IfMissing, Limits::of(1 << 40, None)).expect("it opens");
+        let disk = RocksDisk::open(&path, Mode::Create, Limits::of(1 << 40, None)).expect("it opens");
         let put = |table, key, bytes| Op::Put { table, key: Bytes::from_static(key), value: vec![7; bytes].into() };
         let remove =
             Op::DeleteRange { table: Table::Log, from: Bytes::from_static(b"a"), to: Bytes::from_static(b"b") };
@@ -380,7 +447,7 @@ mod tests {
     fn a_table_is_compressed_only_on_request_and_also_while_it_is_reopened() {
         for is_compressed in [false, true] {
             let folder = tempfile::tempdir().expect("a folder");
-            let open = || RocksDisk::open(&folder.path().join("db"), Create::IfMissing, Limits::of(1 << 40, None));
+            let open = || RocksDisk::open(&folder.path().join("db"), Mode::Create, Limits::of(1 << 40, None));
             let disk = open().expect("it opens");
             if is_compressed {
                 disk.compress(Table::Meta).expect("set");
@@ -395,7 +462,7 @@ mod tests {
 
     /// A database with two records, of which the second is synced or not, and the path of its log.
     fn two_records(path: &Path, second: Durability) -> PathBuf {
-        let disk = RocksDisk::open(path, Create::IfMissing, Limits::of(1 << 40, None)).expect("it opens");
+        let disk = RocksDisk::open(path, Mode::Create, Limits::of(1 << 40, None)).expect("it opens");
         let put =
             |key, bytes| [Op::Put { table: Table::Log, key: Bytes::from_static(key), value: vec![7; bytes].into() }];
         disk.write(&put(b"a", 100), Durability::Synced).expect("written");
@@ -415,7 +482,7 @@ mod tests {
                 let mut bytes = fs::read(&log).expect("readable");
                 bytes[zeros_from..].fill(0);
                 fs::write(&log, bytes).expect("writable");
-                let opened = RocksDisk::open(&path, Create::Never, Limits::of(1 << 40, None));
+                let opened = RocksDisk::open(&path, Mode::Existing, Limits::of(1 << 40, None));
                 if second == Durability::Synced {
                     assert!(matches!(opened, Err(OpenError::Corrupt(_))), "zeros from {zeros_from}");
                     continue;
@@ -438,7 +505,10 @@ mod tests {
         bytes[50] ^= 1;
         bytes[1_024..].fill(0);
         fs::write(&log, &bytes).expect("writable");
-        assert!(matches!(RocksDisk::open(&path, Create::Never, Limits::of(1 << 40, None)), Err(OpenError::Corrupt(_))));
+        assert!(matches!(
+            RocksDisk::open(&path, Mode::Existing, Limits::of(1 << 40, None)),
+            Err(OpenError::Corrupt(_))
+        ));
         assert!(fs::read(&log).expect("readable") == bytes);
     }
 
@@ -446,7 +516,7 @@ mod tests {
     fn a_lock_file_that_cannot_be_opened_is_not_reported_as_in_use() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("db");
-        let open = || RocksDisk::open(&path, Create::IfMissing, Limits::of(1 << 40, None));
+        let open = || RocksDisk::open(&path, Mode::Create, Limits::of(1 << 40, None));
         let first = open().expect("it opens");
         assert!(matches!(open(), Err(OpenError::Locked(_))));
         drop(first);

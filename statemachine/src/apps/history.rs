@@ -21,9 +21,9 @@ use self::memory_index::MemoryIndex;
 use self::records::{EXPIRY_BATCH_SIZE, archived_details, encode, expiry_key, id_key};
 pub use self::records::{
     Finished, Kind, SUMMARIES_END, decode, details_key, finished_key, is_record_key, journals_key, outputs_key,
-    segment_of, snapshot_key, summary_generation, summary_key, values,
+    segment_of, snapshot_key, split_record_key, summary_generation, summary_key, values,
 };
-pub(crate) use self::records::{Key, app_hash, delete_details, spill, split_record_key};
+pub(crate) use self::records::{Key, app_hash, delete_details, spill};
 pub(crate) use self::stored_index::StoredIndex;
 use self::summary::{Details, Summary};
 use crate::apps::model::blobs::id_hash;

@@ -131,8 +131,8 @@ pub(crate) async fn start(
         disk,
         writer: writer.clone(),
         snapshots,
+        history: history.clone(),
         erased: replica.erased(),
-        swept: history.swept_erasures(),
         scrubbed: scrubbed_tx,
     };
     let failure = tokio::spawn(watch_for_failure(raft.clone(), writer, config.timings, hang_tx));

@@ -16,7 +16,7 @@ use rekindle_proto::payload::Format;
 use rekindle_statemachine::apps::offloading::is_record_key;
 use serde::{Deserialize, Serialize};
 
-use super::{END_KEY, HistoryStore, Progress, fragments, key_after};
+use super::{END_KEY, HistoryStore, Progress, fragments, key_after, residue};
 use crate::raft::store::log_store::corrupt;
 use crate::raft::types::EntryBytes;
 use crate::runtime::threads::{run_blocking, run_low_priority};
@@ -190,6 +190,8 @@ impl HistoryStore {
         if !self.flush_before_page(progress, through).await? {
             return Ok(());
         }
+        // A copy does not tell which sessions were deleted meanwhile.
+        self.add_residue(progress, residue::everything()).await?;
         let mut next = Some(from);
         while let Some(from) = next {
             let own = run_blocking(|| self.scan_under(&Writes::default(), &from, &to, usize::MAX))?;

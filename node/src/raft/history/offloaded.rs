@@ -9,12 +9,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::history::{self, ERASED_LABEL, split_record_key, summary_key};
 use rekindle_statemachine::apps::offloading::{OffloadedPast, RecordId, is_record_key};
+use rekindle_statemachine::apps::summary::Summary;
 use tokio::sync::{Mutex, watch};
 
-use super::HistoryStore;
-use crate::runtime::threads::run_low_priority;
-use crate::state::history_buffer::{RECORD_LIST, TABLE, listed_op, on_disk};
+use super::{HistoryStore, residue};
+use crate::runtime::threads::{run_blocking, run_low_priority};
+use crate::state::history_buffer::{KeyRange, RECORD_LIST, TABLE, listed_op, on_disk};
 use crate::storage::Durability;
 
 /// The records that one write deletes.
@@ -58,19 +60,34 @@ impl HistoryStore {
                 ControlFlow::Continue(())
             });
             drop(held);
-            scanned.map(|()| obsolete)
+            scanned.map(|()| (obsolete, apps))
         };
-        let obsolete = self.writer.damage.note(run_low_priority(list).await?)?;
+        let (obsolete, apps) = self.writer.damage.note(run_low_priority(list).await?)?;
         let (due, kept): (Vec<_>, _) =
             obsolete.into_iter().partition(|key| follows_erasure || earlier.binary_search(key).is_ok());
         *earlier = kept;
         for batch in due.chunks(DELETION_BATCH_SIZE) {
+            let removed = run_blocking(|| self.of_removed_sessions(&apps, batch))?;
+            self.add_residue(&mut *self.progress.lock().await, removed).await?;
             self.writer
                 .write(batch.iter().flat_map(|key| listed_op(key, None)).collect(), Durability::Buffered)
                 .await?;
         }
         self.sweeps.erased.send_modify(|erased| *erased = erasure.max(*erased));
         Ok(())
+    }
+
+    /// The ranges of the records whose sessions are deleted or erased. A scrub may have passed those ranges while the records were kept.
+    fn of_removed_sessions(&self, apps: &Apps, keys: &[Vec<u8>]) -> io::Result<Vec<KeyRange>> {
+        let mut ranges = Vec::new();
+        let sessions = keys.iter().filter_map(|key| split_record_key(key)).map(|(session, _)| session);
+        for session in sessions.filter(|session| apps.session(*session).is_none()) {
+            let summary = self.get(&summary_key(session))?.and_then(|it| history::decode::<Summary>(&it).ok());
+            if summary.is_none_or(|summary| summary.labels.contains_key(ERASED_LABEL)) {
+                ranges.extend(residue::of_session(session));
+            }
+        }
+        Ok(ranges)
     }
 
     /// Subscribes to the index of the last erasure after which the records were swept.

@@ -14,8 +14,8 @@ use rekindle_statemachine::apps::history::{self, ERASED_LABEL, SUMMARIES_END, su
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
 
-use super::{HistoryStore, key_after};
-use crate::state::history_buffer::{Writes, op};
+use super::{HistoryStore, key_after, residue};
+use crate::state::history_buffer::{KeyRange, Writes, op};
 use crate::storage::Op;
 
 pub(super) const INDEX: [u8; 2] = [u8::MAX, 2];
@@ -75,23 +75,27 @@ impl Terms {
         terms.into_iter().chain(orphaned).chain(labels).map(|term| term.key(key)).collect()
     }
 
-    /// The changes to the index that go with `writes`. `stored` reads a key from the disk as it is before them.
+    /// The changes to the index that go with `writes`, and the key ranges of the sessions that those delete or erase.
+    /// `stored` reads a key from the disk as it is before them.
     pub(super) fn updates(
         &self,
         writes: &Writes,
         stored: impl Fn(&[u8]) -> io::Result<Option<Bytes>>,
-    ) -> io::Result<Vec<Op>> {
+    ) -> io::Result<(Vec<Op>, Vec<KeyRange>)> {
         let mut ops = Vec::new();
+        let mut removed = Vec::new();
         for (key, value) in writes.records.range(..SUMMARIES_END.to_vec()) {
             let summary = value.as_ref().and_then(|value| history::decode::<Summary>(value).ok());
             if value.is_none() || summary.as_ref().is_some_and(|it| it.labels.contains_key(ERASED_LABEL)) {
                 let earlier = stored(key)?.map(|earlier| self.keys(key, &earlier)).unwrap_or_default();
                 ops.extend(earlier.iter().map(|key| op(key, None)));
+                removed.extend(earlier.iter().map(|key| residue::of_key(key)));
+                removed.extend(summary_generation(key).into_iter().flat_map(residue::of_session));
             }
             let keys = summary.map(|summary| self.keys_of(key, &summary)).unwrap_or_default();
             ops.extend(keys.iter().map(|key| op(key, Some(Bytes::new()))));
         }
-        Ok(ops)
+        Ok((ops, removed))
     }
 }
 

@@ -10,7 +10,7 @@ use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::HistoryWrite;
 use rekindle_statemachine::command::{Command, Entry};
 use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{EntryTime, NodeId};
+use rekindle_statemachine::ids::{EntryTime, Generation, NodeId};
 use tokio::sync::watch;
 
 use super::*;
@@ -225,4 +225,29 @@ async fn an_entry_whose_records_exceed_a_message_arrives_in_fragments() {
     }
     assert_eq!(follower.position().await, next);
     assert_eq!(contents(&follower), contents(&leader));
+}
+
+#[tokio::test]
+async fn the_keys_of_a_deleted_session_are_scrubbed_once_even_after_a_restart() {
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::default());
+    let delete = async |store: &HistoryStore, session| {
+        let index = applied(store) + 1;
+        store.buffer().push(index, HistoryWrite::Delete { key: history::summary_key(Generation(session)) });
+        store.replica.pass(index);
+        store.flush().await.expect("written");
+    };
+    let scrubbed = async |store: &HistoryStore| {
+        let spans = store.begin_scrub().await;
+        let is_covered = |key: Bytes| spans.iter().any(|span| span.from <= key && key < span.to);
+        (1..=9)
+            .filter(|session| is_covered(on_disk(&history::journals_key(Generation(*session)))))
+            .collect::<Vec<u64>>()
+    };
+    delete(&open(Arc::clone(&disk), 1).await, 3).await;
+    let store = open(Arc::clone(&disk), 2).await;
+    assert_eq!(scrubbed(&store).await, [3]);
+    delete(&store, 7).await;
+    assert_eq!(scrubbed(&open(Arc::clone(&disk), 3).await).await, [3, 7]);
+    store.finish_scrub().await.expect("written");
+    assert_eq!(scrubbed(&open(disk, 3).await).await, [7]);
 }

@@ -7,13 +7,17 @@
 //! space is short. It is taken at the latest when they took a second to apply. The node keeps 10,000 entries for
 //! lagging followers, but purges large ones after ten seconds. `RocksDB` releases the space at most every ten seconds.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::ids::Generation;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::Compaction;
 use crate::raft::types::Raft;
+use crate::storage::records::MIN_CHUNKED_BYTES;
 
 /// A new snapshot is worthwhile once the log is this many times the size of the last one. Snapshots are then a fifth of
 /// all writes (Ongaro, *Consensus: Bridging Theory and Practice*, 5.1.2).
@@ -36,6 +40,8 @@ pub(crate) struct Compactor {
     settings: Compaction,
     has_free_space: HasFreeSpace,
     replay: Replay,
+    /// For each loaded session: the bytes of its record that its next record will share.
+    shared: BTreeMap<Generation, u64>,
     /// `None` before the first snapshot.
     retained: Option<RetainedEntries>,
     /// Index up to which the log may be purged, however few entries follow it.
@@ -72,6 +78,7 @@ impl Compactor {
             settings,
             has_free_space,
             replay: Replay::default(),
+            shared: BTreeMap::new(),
             retained: None,
             purgeable: watch::Sender::default(),
         }
@@ -92,9 +99,24 @@ impl Compactor {
     }
 
     /// Counts the record of an offloaded session that an entry has loaded. Like the entry, it stays on disk until a snapshot.
-    pub(crate) fn count_loaded(&mut self, bytes: usize) {
-        self.replay.bytes += bytes as u64;
+    ///
+    /// Most of a chunked record becomes garbage only when its session ends. Counting it now would cause a snapshot of the loaded session.
+    pub(crate) fn count_loaded(&mut self, session: Generation, bytes: usize, is_chunked: bool) {
+        let shared = if is_chunked { bytes.saturating_sub(MIN_CHUNKED_BYTES) } else { 0 };
+        if shared > 0 {
+            self.shared.insert(session, shared as u64);
+        }
+        self.replay.bytes += (bytes - shared) as u64;
         self.replay.loaded_bytes += bytes as u64;
+    }
+
+    /// Counts the rest of the records whose sessions have ended since they were loaded.
+    pub(crate) fn count_ended(&mut self, apps: &Apps) {
+        self.shared.retain(|id, bytes| {
+            let session = apps.session(*id);
+            self.replay.bytes += if session.is_none() { *bytes } else { 0 };
+            session.is_some_and(|session| session.past.offloaded().is_none())
+        });
     }
 
     /// The index of the last snapshot that was begun, if many records have been loaded since.
@@ -199,6 +221,15 @@ mod tests {
     #[test]
     fn a_large_state_defers_snapshots_until_the_log_outgrows_it() {
         assert_eq!(apply(1_024, 4 * MIB, u64::MAX), (vec![16_384, 32_768, 49_152], 32_768));
+    }
+
+    #[test]
+    fn a_chunked_record_causes_a_snapshot_only_once_its_session_has_ended() {
+        let mut compactor = Compactor::new(Compaction::default(), Box::new(|_| true));
+        compactor.count_loaded(Generation(1), 4 << 20, true);
+        assert!(!compactor.is_due(|| Some(1_000)));
+        compactor.count_ended(&Apps::default());
+        assert!(compactor.is_due(|| Some(1_000)));
     }
 
     #[test]

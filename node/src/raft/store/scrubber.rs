@@ -1,7 +1,7 @@
 //! Removes erased values from this node's files.
 //!
 //! An erasure only deletes records. Their values stay in the log, in the last snapshot and in the database's older files, so each node takes
-//! a snapshot, purges its log and rewrites its database.
+//! a snapshot, purges its log and rewrites the files that may have [such values](crate::raft::history::residue).
 //!
 //! Invariant: the stored mark advances only after all of that, so a node that was killed or absent repeats or begins it when it starts.
 
@@ -15,11 +15,12 @@ use tokio::time::sleep;
 
 use super::log_store::{self, corrupt};
 use super::snapshots::Snapshots;
+use crate::raft::history::HistoryStore;
 use crate::raft::types::Raft;
 use crate::runtime::threads::offload;
 use crate::storage::free_space::Space;
 use crate::storage::writer::Writer;
-use crate::storage::{Disk, Op, Table};
+use crate::storage::{Disk, Op, Span, Table};
 
 const SCRUBBED_KEY: &[u8] = b"scrubbed";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -30,10 +31,9 @@ pub(crate) struct Scrubber {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) writer: Writer,
     pub(crate) snapshots: Snapshots,
+    pub(crate) history: HistoryStore,
     /// The index of the last erasure that was applied.
     pub(crate) erased: watch::Receiver<u64>,
-    /// The index of the last erasure after which the obsolete records of offloaded sessions were deleted.
-    pub(crate) swept: watch::Receiver<u64>,
     /// The index of the last erasure of which this node's files hold nothing.
     pub(crate) scrubbed: watch::Sender<u64>,
 }
@@ -65,7 +65,7 @@ impl Scrubber {
             self.raft.trigger().snapshot().await.map_err(|fatal| io::Error::other(fatal.to_string()))?;
             sleep(POLL_INTERVAL).await;
         }
-        self.swept.clone().wait_for(|swept| *swept >= index).await.map_err(io::Error::other)?;
+        self.history.swept_erasures().wait_for(|swept| *swept >= index).await.map_err(io::Error::other)?;
         while log_store::purged(self.disk.as_ref())?.is_none_or(|last| last.index < index) {
             self.raft.trigger().purge_log(index).await.map_err(|fatal| io::Error::other(fatal.to_string()))?;
             sleep(POLL_INTERVAL).await;
@@ -76,15 +76,18 @@ impl Scrubber {
         }
         // The database replaces its write-ahead log only if it has something to flush.
         self.mark(done).await?;
+        let mut spans = self.history.begin_scrub().await;
+        spans.extend([Table::Log, Table::Snapshot].map(Span::of));
         // Hold a writer handle: shutdown waits for all of them before it treats the database as closed.
         let held = (Arc::clone(&self.disk), self.writer.clone());
         let rewrite = move || {
-            let outcome = held.0.scrub();
+            let outcome = held.0.scrub(&spans);
             drop(held);
             outcome
         };
         let is_clean = offload(rewrite).await.map_err(io::Error::other)??;
         if is_clean {
+            self.history.finish_scrub().await?;
             self.mark(index).await?;
         }
         Ok(is_clean)

@@ -237,13 +237,13 @@ mod tests {
     use super::*;
     use crate::raft::types::{Membership, TypeConfig};
     use crate::storage::free_space::{Limits, Space};
-    use crate::storage::rocks::{Create, RocksDisk};
+    use crate::storage::rocks::{Mode, RocksDisk};
     use crate::storage::writer::{WriterMode, WriterThread};
 
     const LARGE: usize = 40 << 20;
 
     fn open(folder: &Path) -> (Snapshots, WriterThread) {
-        let disk = RocksDisk::open(&folder.join("db"), Create::IfMissing, Limits::of(1 << 40, None));
+        let disk = RocksDisk::open(&folder.join("db"), Mode::Create, Limits::of(1 << 40, None));
         let disk: Arc<dyn Disk> = Arc::new(disk.expect("it opens"));
         let writer = Writer::start(Arc::clone(&disk), WriterMode::Thread, watch::channel(Space::Enough).1);
         let (writer, thread) = writer.expect("a writer");

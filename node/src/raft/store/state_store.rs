@@ -19,6 +19,7 @@ use rekindle_statemachine::apps::command::HistoryWrite;
 use rekindle_statemachine::apps::offloading::RecordId;
 use rekindle_statemachine::codec::DecodeError;
 use rekindle_statemachine::command::{Entry, Reply};
+use rekindle_statemachine::features::Feature;
 use tokio::time::Instant;
 
 use super::compaction::Compactor;
@@ -186,7 +187,8 @@ impl StateStore {
                 OnMissingRecord::Stop => self.records.read_own(*id),
             };
             let Some((record, bytes)) = found else { return Ok(None) };
-            self.compactor.count_loaded(bytes);
+            let is_chunked = self.replica.state().level().has(Feature::IncrementalStorage);
+            self.compactor.count_loaded(id.session, bytes, is_chunked);
             records.push(record);
         }
         let reply = run_blocking_if_large(command.bytes.len(), || self.replica.apply(index, &entry, records));
@@ -232,6 +234,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<PendingSnapshot> {
+        self.compactor.count_ended(self.replica.state().apps());
         // A failure to read the size stops the node.
         let is_wanted = force || self.compactor.is_due(|| self.snapshots.size().ok()) || self.must_replace_snapshot();
         if is_wanted { Some(self.get_snapshot_builder().await) } else { None }
@@ -257,6 +260,9 @@ impl RaftStateMachine<TypeConfig> for StateStore {
                 .map_err(|error| self.unreadable(error))?,
         };
         self.history.flush().await?;
+        if !state.level().has(Feature::IncrementalStorage) {
+            self.history.assume_residue_everywhere().await?;
+        }
         self.snapshots.store(meta, move |take| take(&data)).await?;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();

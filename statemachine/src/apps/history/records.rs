@@ -178,7 +178,7 @@ impl RecordId {
 }
 
 /// The session and the entry, if this is the key of an offloaded session's record.
-pub(crate) fn split_record_key(key: &[u8]) -> Option<(Generation, u64)> {
+pub fn split_record_key(key: &[u8]) -> Option<(Generation, u64)> {
     let (session, entry) = key.strip_prefix(&[OFFLOADED])?.split_first_chunk()?;
     Some((Generation(u64::from_be_bytes(*session)), u64::from_be_bytes(entry.try_into().ok()?)))
 }
