@@ -27,7 +27,8 @@ pub struct OpenLink<'a> {
 }
 
 impl<'a> LinkState<'a> {
-    /// `None` if the session has no link of this name, or if its question has ended without an answer.
+    /// `None` if the session has no link of this name, or if its question has ended without an answer. `revision` is that of the
+    /// session's workflow.
     pub fn of(session: &'a AppSession, revision: &'a Revision, name: &str) -> Option<Self> {
         let link = session.signals.links().iter().find(|it| it.name == name)?;
         let state = session.past.roles.get(link.to.index())?;
@@ -43,7 +44,7 @@ impl<'a> LinkState<'a> {
         if !awaits_answer(session, link.to) {
             return is_running.then_some(LinkState::Answered);
         }
-        let role = session.network(revision.spec.workflow(&session.workflow)?).roles.get(link.to.index())?;
+        let role = session.network(&revision.spec).roles.get(link.to.index())?;
         let edges = || role.nodes.iter().flat_map(|node| &node.edges);
         let is = |edge: &Edge, direction: Direction, label: &str| {
             edge.action.direction == direction && edge.action.label == label

@@ -323,3 +323,24 @@ def test_a_link_needs_a_single_question_of_an_external_role(make_app, body, is_e
     app.external("b") if is_external else app.role()(b)
     with pytest.raises(rekindle.testing.ProtocolViolation, match=problem):
         run(app)
+
+
+def test_a_link_works_in_a_protocol_that_was_added_to_an_app(cluster):
+    app, urls = rekindle.App("added-links"), []
+    text = "global protocol Ask(role shop, role manager) { pay_out(Any) from shop to manager; approve() from manager to shop; }"
+    ask = app.add_protocol("ask", rekindle.Protocol(text))
+    ask.external("manager")
+
+    @ask.role()
+    async def shop(ctx):
+        url = await ctx.link("manager", "pay_out", "Pay?")
+        await ctx.step("mail", lambda url: urls.append(url), url)
+        return (await ctx.receive("manager")).label
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start("added-links.ask")
+        url = until(lambda: urls)[0]
+        until(lambda: handle.status().questions)
+        assert "<h1>Pay?</h1>" in http(url)[1]
+        assert http(url, APPROVE)[0] == 200
+        assert handle.result(TIMEOUT) == "approve"
