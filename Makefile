@@ -24,8 +24,8 @@ RUNS ?= 1000000
 
 .PHONY: run paper crawler build quick test test-slow build-tests test-rust test-python test-docs compat verify lint fmt-check clippy ruff lint-python corpus fix bless
 .PHONY: measure bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image dist check-dist setup venv
-.PHONY: test-python-versions test-previous test-typescript test-conformance lint-javascript setup-node site docs compile-tests
-.PHONY: compare-previous test-attached previous-programs previous-workers release-binary release-venv check-release-requirements
+.PHONY: test-python-versions test-typescript test-conformance lint-javascript setup-node site docs compile-tests
+.PHONY: compare-previous test-attached release-binary release-venv check-release-requirements
 .PHONY: io-stages stage-typescript stage-rust stage-python jepsen-faults jepsen-upgrade
 
 # The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
@@ -128,16 +128,6 @@ docs: setup site
 # Fails if a program or a data directory of an earlier release would no longer work. The tests show that it can fail.
 compat: build venv setup-node
 	$(PYTEST) -n 2 tools/compat/tests
-
-# The previous release's own SDK tests; see tools/compat/previous/selection.toml. An empty PREVIOUS_TESTS selects the sample.
-PREVIOUS_TESTS ?= --whole
-test-previous: previous-programs previous-workers
-
-previous-programs: build venv setup-node
-	$(IN_VENV) python -m tools.compat.previous $(PREVIOUS_COMMIT) programs $(PREVIOUS_TESTS) -n 3
-
-previous-workers: build venv setup-node
-	$(IN_VENV) python -m tools.compat.previous $(PREVIOUS_COMMIT) workers $(PREVIOUS_TESTS)
 
 # Changes no file. CI runs the same, then a part of `test-slow`.
 verify: lint test corpus

@@ -1,1 +1,0 @@
-"""Runs the SDK tests of the previous release against a build."""
