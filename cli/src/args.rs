@@ -7,7 +7,7 @@ mod cluster;
 mod debug;
 pub(crate) mod erase;
 mod limits;
-pub(crate) mod log_filter;
+mod log_filter;
 pub(crate) mod mcp;
 mod node;
 mod protocol;
@@ -141,7 +141,7 @@ pub(crate) enum Command {
     Run(Run),
     /// Serve an app on an embedded cluster with the web UI and the HTTP API, and redeploy it on each save
     ///
-    /// The nodes listen on --endpoints, so clients need no settings. Without --secret-file, every user of this machine can use the
+    /// The nodes listen on --endpoints, so clients need no settings. Without --secret-file, only you can use the
     /// cluster. `breakpoint()` in a role opens the debugger in this terminal.
     Dev(apps::Dev),
     /// Deploy an app as a new revision; running sessions stay on theirs

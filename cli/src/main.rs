@@ -17,7 +17,7 @@ use rekindle_local::workers;
 use rekindle_node::{ExitKind, StartError};
 use tracing_subscriber::EnvFilter;
 
-use crate::args::{Cli, Command, Global, log_filter, settings};
+use crate::args::{Cli, Command, Global, settings};
 
 #[global_allocator]
 static ALLOCATOR: rekindle_os::heap::Allocator = rekindle_os::heap::Allocator;
@@ -52,9 +52,8 @@ fn run() -> ExitCode {
 }
 
 fn start_log(global: &Global) -> anyhow::Result<()> {
-    let wanted = log_filter::with_current_targets(&global.log);
     // Later directives override earlier ones, so a filter for one target leaves the warnings of the others on.
-    let filter = format!("warn,{},{},{wanted}", rekindle_node::LIBRARY_LOG, rekindle_node::AUDIT_LOG);
+    let filter = format!("warn,{},{},{}", rekindle_node::LIBRARY_LOG, rekindle_node::AUDIT_LOG, global.log);
     let filter = EnvFilter::try_new(filter).map_err(|error| exit::usage(format!("--log `{}`: {error}", global.log)))?;
     stderr_log::start(global.log_format).context("cannot start the thread that writes to standard error")?;
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| stderr_log::LogWriter);

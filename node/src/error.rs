@@ -262,7 +262,7 @@ pub enum Refusal {
         "node {id} supports feature levels {} to {highest}, but the cluster is at {level} according to node {node} \
          at {endpoint}: it cannot apply the log, and does not join\n\
          {}",
-        Level::LOWEST,
+        Level::FIRST,
         if level > highest {
             LEVEL_HINT
         } else {

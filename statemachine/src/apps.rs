@@ -90,7 +90,7 @@ pub mod rollback {
     pub use crate::apps::model::{
         AffectedStep, Arrow, Change, Cut, Origin, Policy, Reason, Resolution, Rollback, Rollbacks,
     };
-    pub use crate::apps::rules::supervision::cuts::{repeat_signals, withdraw_answers};
+    pub use crate::apps::rules::supervision::cuts::cut_with_signals;
     pub use crate::apps::rules::supervision::plan;
     pub use crate::apps::rules::supervision::trace::{Points, Timeline, Trace};
 

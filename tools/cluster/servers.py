@@ -193,7 +193,7 @@ class Cluster(Commands):
             self.start_agent(name)
 
     def _serve(self, name: Name, kind: str, *flags: Argument) -> None:
-        tls = ["--tls-dir", f"tls/{kind}"] if self.secure else []
+        tls = ["--tls-dir", f"tls/{kind}"] if self.secure and "--tls-dir" not in flags else []
         self.spawn(name, kind, "start", *flags, *tls, "--metrics", self.metrics_addresses[name])
 
     def _blob_flags(self) -> list[str]:

@@ -203,7 +203,7 @@ fn a_report_stays_within_its_allocations() {
 #[test]
 #[expect(clippy::print_stdout, reason = "the counts, for a new budget")]
 fn a_waiting_session_stays_within_the_sizing_table() {
-    for level in [Level(8), Level::HIGHEST] {
+    for level in [Level::LOWEST_SERVED, Level::HIGHEST] {
         let without_steps = state_bytes(level, SESSIONS, 0);
         let session = (without_steps - state_bytes(level, 0, 0)) / SESSIONS;
         let step = (state_bytes(level, SESSIONS, STEPS) - without_steps) / SESSIONS / STEPS;

@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::spread::Stage;
+use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{Frame, FromWorker, ToWorker};
 use tokio::sync::{mpsc, watch};
@@ -164,7 +165,7 @@ impl Actor {
                 self.leader = Some(leader);
             }
             Input::Directives(directives) => {
-                for directive in directives {
+                for directive in directives.into_iter().filter(is_served) {
                     self.observe(&directive);
                     self.values.observe(&directive);
                     match directive {
@@ -354,4 +355,20 @@ impl Actor {
             self.write(process, Outgoing::Frames(frames));
         }
     }
+}
+
+/// Whether this agent can follow a directive. It leaves a session of a lower feature level untouched, because the nodes would apply its
+/// reports by other rules.
+fn is_served(directive: &ToAgent) -> bool {
+    let ToAgent::Assign(assignment) = directive else { return true };
+    let is_served = assignment.level >= Level::LOWEST_SERVED;
+    if !is_served {
+        tracing::error!(
+            session = %assignment.id,
+            "the session is assigned at feature level {}, and this agent needs level {}: upgrade the nodes, and then restart this agent",
+            assignment.level,
+            Level::LOWEST_SERVED
+        );
+    }
+    is_served
 }

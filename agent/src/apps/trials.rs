@@ -1,13 +1,12 @@
 //! Runs the trials that the leader asks for. Each revision on trial has an engine of its own, and shares only attached workers with real sessions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{Assignment, Finding, TRIAL_CODE_KEPT, ToAgent, ToLeader};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
-use rekindle_statemachine::features::Feature;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -87,22 +86,22 @@ async fn feed(
     mut sessions: mpsc::UnboundedReceiver<Box<Assignment>>,
     leader: mpsc::UnboundedSender<ToLeader>,
 ) {
-    // The open trials, each with the cluster's feature level.
-    let ((sender, mut messages), mut open) = (mpsc::unbounded_channel(), BTreeMap::new());
+    let (sender, mut messages) = mpsc::unbounded_channel();
+    let mut open = BTreeSet::new();
     drop(engine.send(Input::Connected(sender)).await);
     drop(engine.send(Input::Directives(vec![ToAgent::TrialCode(revision, spec)])).await);
     loop {
         tokio::select! {
             Some(assignment) = sessions.recv() => {
                 // A client's retry starts no second trial; it gets the result of the one in flight.
-                if open.insert(assignment.generation, assignment.level).is_none() {
+                if open.insert(assignment.generation) {
                     drop(engine.send(Input::Directives(vec![ToAgent::Trial(assignment)])).await);
                 }
             }
             Some(message) = messages.recv() => {
                 let is_for_leader = match &message {
-                    ToLeader::Finding { session, .. } => open.remove(session).is_some(),
-                    ToLeader::Waits { session, .. } => open.get(session).is_some_and(|level| level.has(Feature::Transfers)),
+                    ToLeader::Finding { session, .. } => open.remove(session),
+                    ToLeader::Waits { session, .. } => open.contains(session),
                     _ => false,
                 };
                 if is_for_leader {
@@ -114,7 +113,7 @@ async fn feed(
     }
     sessions.close();
     let overdue = format!("its replay did not finish within {}", humantime::format_duration(FINDING_TIMEOUT));
-    let overdue = open.into_keys().map(|session| (session, Some(Finding::Differs(overdue.clone()))));
+    let overdue = open.into_iter().map(|session| (session, Some(Finding::Differs(overdue.clone()))));
     let missed = std::iter::from_fn(|| sessions.try_recv().ok()).map(|assignment| (assignment.generation, None));
     for (session, finding) in overdue.chain(missed) {
         drop(leader.send(ToLeader::Finding { revision, session, finding }));

@@ -189,7 +189,7 @@ pub(crate) enum TokenCommand {
         /// The file to create, readable only by its owner; it must not exist
         file: PathBuf,
         /// The permission that the token grants
-        #[arg(long = "permission", alias = "right", value_name = "PERMISSION", default_value = "read", value_enum)]
+        #[arg(long = "permission", value_name = "PERMISSION", default_value = "read", value_enum)]
         right: Permission,
         /// Restrict the token to sessions whose names have this prefix
         #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]

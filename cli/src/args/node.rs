@@ -131,7 +131,7 @@ pub(crate) struct NodeStart {
 }
 
 fn level(text: &str) -> Result<u32, String> {
-    let (lowest, highest) = (Level::LOWEST, Level::HIGHEST);
+    let (lowest, highest) = (Level::LOWEST_SERVED, Level::HIGHEST);
     let level = text.parse().ok().filter(|level| (lowest..=highest).contains(&Level(*level)));
     level.ok_or_else(|| format!("this release supports feature levels {lowest} to {highest}"))
 }

@@ -19,7 +19,7 @@ pub(crate) struct Worker {
     #[arg(id = "code_version", long = "version", value_name = "VERSION")]
     pub(crate) version: Option<String>,
     /// Serve only this role; can be repeated
-    #[arg(long, alias = "roles", value_delimiter = ',')]
+    #[arg(long, value_delimiter = ',')]
     pub(crate) role: Vec<String>,
     /// How long running steps may take to finish after SIGTERM or SIGINT
     #[arg(long, default_value = "25s", value_parser = rekindle_files::parse_duration_or_seconds)]

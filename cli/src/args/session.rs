@@ -43,7 +43,7 @@ pub(crate) enum Session {
         #[command(flatten)]
         sizes: Sizes,
         /// Time until the deadline, such as `30s`. Workers receive the deadline, but it does not end the session
-        #[arg(long = "deadline", alias = "within", value_name = "TIME", value_parser = rekindle_files::parse_duration_or_seconds)]
+        #[arg(long = "deadline",  value_name = "TIME", value_parser = rekindle_files::parse_duration_or_seconds)]
         within: Option<Duration>,
         /// Start from a file that `session snapshot` wrote for another session of the same protocol
         #[arg(long, value_name = "SNAPSHOT")]
@@ -141,7 +141,6 @@ pub(crate) enum Session {
     /// that it receives.
     ///
     /// The cluster stores the signal until the role has sent it, exactly once even after failures.
-    #[command(aliases = ["say", "send"])]
     Signal {
         /// Id of the session
         session: String,

@@ -95,8 +95,6 @@ pub(crate) enum StandIn {
     },
     /// Run a session with each possible crash for the test of an app, on standard input and output
     Search,
-    /// Simulate a cluster for the test kits up to release 0.4, on standard input and output
-    Cluster,
     /// Replay exported sessions for the test of an app, on standard input and output
     Replay,
 }

@@ -117,9 +117,5 @@ pub(crate) fn stand_in(args: &StandIn) -> Result<ExitCode> {
             rekindle_local::search::serve(std::io::stdin().lock(), std::io::stdout().lock())?;
             Ok(ExitCode::SUCCESS)
         }
-        StandIn::Cluster => {
-            rekindle_local::simulated::serve(std::io::stdin().lock(), std::io::stdout().lock())?;
-            Ok(ExitCode::SUCCESS)
-        }
     }
 }

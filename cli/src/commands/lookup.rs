@@ -10,7 +10,6 @@ use crate::args::Global;
 /// The summary of an app's session.
 pub(super) struct FoundApp {
     pub(super) summary: v1::AppSession,
-    /// 0 if the node is older than 0.3.0.
     pub(super) generation: u64,
 }
 

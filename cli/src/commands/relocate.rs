@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use rekindle_console::apps::views::status_name;
 use rekindle_console::terminal::output::{Output, shown};
 use rekindle_net::backoff::Backoff;
@@ -37,7 +37,7 @@ impl Target {
             role: &'a str,
             restarted: bool,
         }
-        let (session, role, generation) = self.names()?;
+        let (session, role, generation) = self.names();
         let request = v1::RestartRoleRequest { session, generation, role, ..Default::default() };
         block_on(async {
             let client = client(global)?;
@@ -59,7 +59,7 @@ impl Target {
             to: Option<&'a str>,
             moves: bool,
         }
-        let ((session, role, generation), agent) = (self.names()?, to.unwrap_or_default().to_owned());
+        let ((session, role, generation), agent) = (self.names(), to.unwrap_or_default().to_owned());
         let request = v1::MoveRoleRequest { session, generation, role, agent, ..Default::default() };
         block_on(async { Ok(client(global)?.move_role(request).await?) })?;
         output.value(&Moves { session: &self.session, role: &self.role, to, moves: true }, |_| {
@@ -73,12 +73,8 @@ impl Target {
     }
 
     /// The session, the role and the generation for a request.
-    fn names(&self) -> Result<(String, String, u64)> {
-        ensure!(
-            self.app.as_ref().is_none_or(|app| app.generation != ANY_GENERATION),
-            "the cluster cannot restart or move the roles of an app yet\nhint: upgrade its nodes and agents to 0.3.0"
-        );
-        Ok((self.session.clone(), self.role.clone(), self.generation.unwrap_or(ANY_GENERATION)))
+    fn names(&self) -> (String, String, u64) {
+        (self.session.clone(), self.role.clone(), self.generation.unwrap_or(ANY_GENERATION))
     }
 
     /// The confirmation message. It uses `idle` for an app session that is not running on any agent, and `running` otherwise.

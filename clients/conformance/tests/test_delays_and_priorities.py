@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from suites import LANGUAGES, Session, completes, reaches
 
-from tools.cluster import Cluster, Dev, until
+from tools.cluster import Dev
 
 HOUR_MS = 3_600_000
 
@@ -43,14 +43,3 @@ def test_a_long_delay_is_a_timer_that_holds_no_worker(cluster: Dev, throttled: S
 def test_an_app_or_a_call_passes_a_priority_on(cluster: Dev, language: str) -> None:
     app = cluster.deploy(LANGUAGES[language].format("pacing"))
     assert completes(cluster.admin.start(f"{app}.heir", priority=10)) == [10, 0, 0, 11]
-
-
-@pytest.mark.slow
-def test_a_cluster_below_level_11_reports_that_it_cannot_pass_priorities_on(language: str, tmp_path: Path) -> None:
-    with Cluster(tmp_path, nodes=1, node_flags=["--highest-level=10"]) as cluster, cluster.client() as client:
-        app = cluster.deploy(LANGUAGES[language].format("pacing"))
-        parent = client.start(f"{app}.heir", priority=10)
-        [child] = until(lambda: list(client.list(labels={"parent": parent.id})))
-        assert child.priority == 0
-        until(lambda: "has no effect below feature level 11" in cluster.cli("session", "logs", parent.id).stdout)
-        until(lambda: any("needs feature level 11" in it.cause for it in client.session(child.id).status().recoveries))

@@ -1,12 +1,10 @@
 """Signals between sessions, and heartbeats. ../README.md describes the app."""
 
-from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
 from suites import LANGUAGES, completes
 
-from tools.cluster import Cluster, Dev, until
+from tools.cluster import Dev, until
 
 
 def test_a_parent_signals_its_child_once_across_a_crash_and_cancels_another(cluster: Dev, language: str, tmp_path: Path) -> None:
@@ -28,18 +26,3 @@ def test_the_last_heartbeat_survives_an_error_a_silence_and_a_crash(cluster: Dev
     assert completes(handle) == [2, {"row": 7}]
     assert "sent no heartbeat for" in str(steps())
     assert not any("progress" in step for step in steps() if step["outcome"] == "ok")
-
-
-@pytest.fixture(scope="module")
-def level_9(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp("level-9"), nodes=1, node_flags=["--highest-level=9"]) as cluster:
-        yield cluster
-
-
-@pytest.mark.slow
-def test_heartbeats_that_the_cluster_cannot_save_cause_a_warning(level_9: Cluster, language: str, tmp_path: Path) -> None:
-    app = level_9.deploy(LANGUAGES[language].format("posts"))
-    with level_9.client() as client:
-        handle = client.start(f"{app}.export", str(tmp_path))
-        until(lambda: "saves no progress below feature level 10" in level_9.cli("session", "logs", handle.id).stdout)
-        handle.terminate()

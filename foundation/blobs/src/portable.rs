@@ -122,11 +122,6 @@ impl BlobStore {
         self.put(&self.blobs.own_path(reference.name), expected, file).await
     }
 
-    /// After [`BlobStore::put_value`]: also writes the value where agents of earlier releases look for it.
-    pub async fn put_original(&self, reference: &Reference, file: FileReader) -> Result<(), BlobError> {
-        self.put(&reference.path(), ContentDigest { bytes: reference.bytes, hash: reference.hash }, file).await
-    }
-
     /// Leaves an existing blob as it is.
     async fn put(&self, path: &str, expected: ContentDigest, file: FileReader) -> Result<(), BlobError> {
         if self.blobs.0.backend.exists(path).await.map_err(|error| self.failed(&error))? {

@@ -48,9 +48,4 @@ pub enum ClientError {
     NoEndpoint,
 }
 
-impl ClientError {
-    /// Whether the cluster's release lacks the call.
-    pub fn is_unimplemented(&self) -> bool {
-        matches!(self, ClientError::Refused { code: tonic::Code::Unimplemented, .. })
-    }
-}
+impl ClientError {}

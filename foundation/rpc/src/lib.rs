@@ -227,7 +227,7 @@ impl Client {
         watch::follow(self.clone(), v1::WatchSessionsRequest { prefix: prefix.to_owned(), after, apps: false })
     }
 
-    /// Like [`Client::watch_sessions`], but includes app sessions. A node of release 0.2.0 omits those.
+    /// Like [`Client::watch_sessions`], but includes app sessions.
     pub fn watch_all_sessions(
         &self,
         prefix: &str,

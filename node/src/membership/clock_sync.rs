@@ -11,7 +11,6 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::command::Command;
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::EntryTime;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -111,8 +110,7 @@ impl ClockSync {
     }
 
     fn is_needed(&self) -> bool {
-        let state = self.replica.state();
-        state.level().has(Feature::RealTime) && state.apps().apps().next().is_some()
+        self.replica.state().apps().apps().next().is_some()
     }
 
     /// Returns the reason if the clock may still be wrong.

@@ -110,7 +110,7 @@ impl Discovery {
     fn check_level(&self, said: &[PeerInfo]) -> Option<Refusal> {
         let (own, highest) = (self.participation.affiliation().identity(), self.config.highest_level);
         let strange =
-            |said: &&PeerInfo| said.identity == own && said.history && !(Level::LOWEST..=highest).contains(&said.level);
+            |said: &&PeerInfo| said.identity == own && said.history && !(Level::FIRST..=highest).contains(&said.level);
         let said = said.iter().find(strange)?;
         let endpoint = said.peers.get(&said.node).cloned().unwrap_or_default();
         Some(Refusal::Level { id: self.config.id, highest, level: said.level, node: said.node, endpoint })

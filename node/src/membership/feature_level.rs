@@ -2,10 +2,11 @@
 //!
 //! Nodes report their highest level in their peer info, and agents when they attach. Once all have supported a higher
 //! level for a while, the leader raises it; until then, a downgrade to the previous release is possible. A new cluster
-//! has no previous release, so its level is raised at once.
+//! has no previous release, so its level is raised at once. So is a level below [`Level::LOWEST_SERVED`], at which no
+//! agent gets a lease and no app runs.
 //!
 //! Invariants
-//! * the level is raised only to one that every node and every lease-holding agent has itself reported to this leader;
+//! * above the lowest served level, the level is raised only to one that every node and every lease-holding agent has itself reported to this leader;
 //! * once a raise is decided, no agent that lacks the new level gets a lease.
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use futures::future::join_all;
 use rekindle_net::backoff::Backoff;
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::command::Command;
-use rekindle_statemachine::features::{Feature, Level};
+use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, AgentInstance};
 use tokio::time::{Instant, sleep};
 
@@ -31,6 +32,8 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an agent that has reported its level counts as about to hold a lease. After that, it has one or must report again.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a node that does not answer keeps the cluster below the lowest served level. The previous release supports that level.
+const ABSENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Limits the list of nodes and agents that hold the level back.
 const MAX_REPORTED_OBSTACLES: usize = 8;
 
@@ -87,17 +90,6 @@ impl Levels {
         self.replica.state().level()
     }
 
-    /// Whether every agent with a lease can handle a feature's messages, even if the cluster's level is still lower.
-    pub(crate) fn agents_support(&self, feature: Feature) -> bool {
-        if self.in_force().has(feature) {
-            return true;
-        }
-        let view = self.replica.view();
-        let agents = lock(&self.agents);
-        let supports = |id: &AgentId| agents.said.get(id).is_some_and(|said| said.highest.has(feature));
-        view.agents().all(|agent| supports(&agent.id))
-    }
-
     /// Descriptions of the obstacles to raising the level. Known only to the leader.
     pub(crate) fn waits_for(&self) -> Vec<String> {
         lock(&self.waits_for).clone()
@@ -133,6 +125,7 @@ impl Levels {
 
     /// Raises the level whenever possible while this node leads; without delay if the cluster is new (`begins`).
     pub(crate) async fn keep(&self, begins: bool) {
+        self.reach_served_level(begins).await;
         let raise_delay = if begins { Duration::ZERO } else { self.raise_after };
         let mut ready: Option<(Level, Instant)> = None;
         let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
@@ -166,6 +159,28 @@ impl Levels {
         future::pending::<()>().await;
     }
 
+    /// Agents have no say in this raise, because they cannot report their levels before it.
+    async fn reach_served_level(&self, begins: bool) {
+        let started = Instant::now();
+        let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        while self.in_force() < Level::LOWEST_SERVED {
+            let nodes = self.nodes().await;
+            let is_patient = started.elapsed() < ABSENCE_TIMEOUT;
+            let objects =
+                |node: &&Participant| node.highest.map_or(is_patient, |highest| highest < Level::LOWEST_SERVED);
+            let obstacles: Vec<String> = nodes.iter().filter(objects).map(ToString::to_string).collect();
+            if obstacles.is_empty() {
+                let common = nodes.iter().map(|node| node.highest).min().flatten();
+                let to = common.filter(|_| begins).unwrap_or(Level::LOWEST_SERVED);
+                if self.commit(to).await.is_ok() {
+                    return;
+                }
+            }
+            self.set_waits_for(obstacles);
+            sleep(backoff.next_wait()).await;
+        }
+    }
+
     /// Raises the level immediately, on request. Returns the resulting level.
     pub(crate) async fn raise_now(&self) -> Result<Level, RequestError> {
         self.consensus.leading()?;
@@ -197,19 +212,21 @@ impl Levels {
             }
             agents.least = to;
         }
-        let raised = self.consensus.propose(None, Command::RaiseLevel { to }).await;
+        let raised = self.commit(to).await;
         // If the outcome is unknown, the raise may still commit, so the minimum stays.
         if raised.as_ref().is_err_and(|error| !matches!(error, RequestError::OutcomeUnknown { .. })) {
             lock(&self.agents).least = Level::FIRST;
         }
-        raised?;
+        raised
+    }
+
+    async fn commit(&self, to: Level) -> Result<(), RequestError> {
+        self.consensus.propose(None, Command::RaiseLevel { to }).await?;
         tracing::info!(level = %to, "the feature level is raised: releases that do not support it can no longer run");
         Ok(())
     }
 
-    /// Returns a higher level that all nodes and agents support, or descriptions of those that prevent a raise.
-    async fn common(&self) -> Result<Level, Vec<String>> {
-        let in_force = self.in_force();
+    async fn nodes(&self) -> Vec<Participant> {
         let members = self.consensus.progress().members;
         let ask = async |member: &Member| {
             if member.id == self.consensus.id() {
@@ -218,7 +235,13 @@ impl Levels {
             let said = self.peer_client.ask(&member.endpoint).await.filter(|said| said.node == member.id);
             Participant { who: format!("node {}", member.id), highest: said.map(|said| said.highest_level) }
         };
-        let mut participants = join_all(members.iter().map(ask)).await;
+        join_all(members.iter().map(ask)).await
+    }
+
+    /// Returns a higher level that all nodes and agents support, or descriptions of those that prevent a raise.
+    async fn common(&self) -> Result<Level, Vec<String>> {
+        let in_force = self.in_force();
+        let mut participants = self.nodes().await;
         participants.extend(self.holders(&mut lock(&self.agents)));
         let low =
             participants.iter().filter(|participant| participant.highest.is_none_or(|highest| highest <= in_force));

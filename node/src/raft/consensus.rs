@@ -23,7 +23,7 @@ use openraft::{BasicNode, ReadPolicy};
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::command::{Action, AppCommand};
 use rekindle_statemachine::command::{Command, Reply};
-use rekindle_statemachine::features::Feature;
+use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{NodeId, RequestId};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
@@ -264,7 +264,6 @@ impl Consensus {
     /// Whether commands of applications may be proposed without a [check of their clock](crate::state::clock_check).
     pub(crate) fn is_clock_ready(&self) -> bool {
         self.leading().is_ok_and(|term| self.replica.clock_check().is_valid(term))
-            || !self.replica.state().level().has(Feature::RealTime)
     }
 
     /// Waits until commands of applications may be proposed.
@@ -282,6 +281,28 @@ impl Consensus {
         }
     }
 
+    /// Waits until the leader has raised the feature level of a new or an old cluster to one at which this release runs sessions.
+    pub(crate) async fn await_served_level(&self) -> Result<(), RequestError> {
+        let level = || self.replica.state().level();
+        if level() >= Level::LOWEST_SERVED {
+            return Ok(());
+        }
+        self.leading()?;
+        let mut applied = self.replica.applied();
+        let raised = async { while level() < Level::LOWEST_SERVED && applied.changed().await.is_ok() {} };
+        drop(timeout(QUORUM_TIMEOUT, raised).await);
+        if level() >= Level::LOWEST_SERVED {
+            return Ok(());
+        }
+        let what = format!(
+            "the cluster is at feature level {}, and this release serves only from level {} on\n\
+             hint: `rekindle cluster level` shows why the level is not raised",
+            level(),
+            Level::LOWEST_SERVED
+        );
+        Err(RequestError::Overloaded { what })
+    }
+
     /// Encodes commands once this node may propose them.
     async fn prepare(
         &self,
@@ -290,6 +311,9 @@ impl Consensus {
         let is_low = matches!(*self.log.space().borrow(), Space::Low { .. });
         if !(is_low && commands.iter().all(|(_, command)| frees_space(command))) {
             self.takes_work()?;
+        }
+        if commands.iter().any(|(_, command)| command.needs().is_some()) {
+            self.await_served_level().await?;
         }
         if commands.iter().any(|(_, command)| matches!(command, Command::App(_))) {
             self.await_clock().await?;

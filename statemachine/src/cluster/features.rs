@@ -6,7 +6,8 @@
 //! (`node/src/membership/feature_level.rs`).
 //!
 //! To change a rule, add a [`Feature`] for it, at the newest level if that is unreleased, and check for it by name in
-//! the rule. The old and new rules coexist until [`Level::LOWEST`] has passed the old one.
+//! the rule. The state machine keeps the old rule, because stored logs have to replay. Agents and services never replay a
+//! log, so they keep it only until [`Level::LOWEST_SERVED`] has the feature.
 //!
 //! Agents support the level in force too, so any of its features may be sent to them. Each directive carries the level,
 //! and an agent sends a new kind of report only after a directive has named a level that includes it.
@@ -79,8 +80,6 @@ pub enum Feature {
     Stragglers,
     /// Parents that hold the slots for which their children wait are paused.
     SlotDeadlocks,
-    /// A timeline sums the tokens of model calls.
-    ModelUsage,
     /// Sessions are bound to calls of `app.run` and to the versions of services. Rollouts and the deaths of workers are stored.
     Bindings,
     /// Calls store their signatures, by which a replay matches requests with records.
@@ -121,16 +120,10 @@ pub enum Feature {
     Provenance,
     /// The state records the blob stores to which the cluster has written.
     UsedStores,
-    /// Agents read a restored cluster's own copies of the large values that it has inherited.
-    InheritedValues,
     /// A protocol can declare a role external, and an on-demand role may wait for a message after its last one.
     SharedProtocols,
     /// A session records that it has moved to a protocol which may differ before its checkpoints.
     UncheckedPasts,
-    /// A worker can attach only for the trials that check its service's release.
-    Candidates,
-    /// The snapshot of an app session has version 5, which earlier releases refuse by its number.
-    SnapshotVersion5,
     /// Several similar unnamed schedules keep their states when a release edits them.
     EditedSchedules,
     /// A replay that skips an open wait does not act, and one that stands still stops. The agent can replace a memo.
@@ -158,6 +151,8 @@ pub enum Feature {
     KeptKeys,
     /// A session pauses before it completes with a reversible step whose result no code has taken.
     UntakenResults,
+    /// A node stores large records in chunks, and notes which files its next erasure has to rewrite.
+    IncrementalStorage,
 }
 
 impl Feature {
@@ -178,8 +173,7 @@ impl Feature {
             | Feature::DurableMoves
             | Feature::InheritedSteps => Level(5),
             Feature::Extensions => Level(6),
-            Feature::ModelUsage
-            | Feature::Successors
+            Feature::Successors
             | Feature::Expectations
             | Feature::Stragglers
             | Feature::SlotDeadlocks
@@ -203,11 +197,8 @@ impl Feature {
             | Feature::Repairs => Level(10),
             Feature::Provenance
             | Feature::UsedStores
-            | Feature::InheritedValues
             | Feature::SharedProtocols
             | Feature::UncheckedPasts
-            | Feature::Candidates
-            | Feature::SnapshotVersion5
             | Feature::EditedSchedules
             | Feature::SkippedWaits
             | Feature::Priorities
@@ -220,6 +211,7 @@ impl Feature {
             | Feature::ClockFromFirstRun
             | Feature::KnownRequests
             | Feature::KeptKeys
+            | Feature::IncrementalStorage
             | Feature::UntakenResults => Level(12),
         }
     }
@@ -228,8 +220,8 @@ impl Feature {
 impl Level {
     /// The level of every build that predates levels.
     pub const FIRST: Level = Level(1);
-    /// The lowest level that this build supports.
-    pub const LOWEST: Level = Level::FIRST;
+    /// The lowest level at which this build runs sessions: that of the previous release.
+    pub const LOWEST_SERVED: Level = Level(11);
     /// The highest level that this build supports.
     pub const HIGHEST: Level = Level(12);
 
@@ -240,7 +232,7 @@ impl Level {
 
     /// Whether this build supports the level.
     pub fn is_supported(self) -> bool {
-        (Level::LOWEST..=Level::HIGHEST).contains(&self)
+        (Level::FIRST..=Level::HIGHEST).contains(&self)
     }
 }
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from tools.cluster import TIMEOUT, ClusterError, until
 
-from ..scratch import LONG_LEASE, Scratch, scratch
+from ..scratch import LONG_LEASE, LOWEST_SERVED_LEVEL, Scratch, scratch
 from . import (
     app_sessions,
     ledger_sessions,
@@ -74,7 +74,7 @@ def write(commit: str, binary: Path) -> None:
         workflow_sessions.prepare(cluster)
         cluster.query("cluster", "secret", "secret")
         cluster.environment.update(REKINDLE_SECRET_FILE="secret", COMPAT_SECRET="not a real key")
-        recorder = _Recorder(cluster, "--highest-level=5")
+        recorder = _Recorder(cluster, f"--highest-level={LOWEST_SERVED_LEVEL}")
         for agent in ("east", "west"):
             cluster.add_agent(agent, workflow_sessions.blob_store(cluster))
         _upgrade(cluster, recorder)
@@ -99,13 +99,13 @@ def write(commit: str, binary: Path) -> None:
 
 
 def _upgrade(cluster: Scratch, recorder: _Recorder) -> None:
-    """Takes a finished and an unfinished session from level 5 to the highest, which moves the history's index to the store."""
+    """Takes a finished and an unfinished session from the previous release's level to the highest."""
     sessions.deploy(cluster, "fleet/fleet.py")
     sessions.start(cluster, "fleet", "early-finished", "--wait")
     sessions.start(cluster, "fleet", "early-delayed", "--delay=1h")
     recorder.snapshot()
     recorder.restart_node("--raise-after=1s", "--offload-after=1s")
-    until(lambda: cluster.query("cluster", "level")[0]["level"] > 5, "a higher level")
+    until(lambda: cluster.query("cluster", "level")[0]["level"] > LOWEST_SERVED_LEVEL, "a higher level")
 
 
 def _services(cluster: Scratch, recorder: _Recorder) -> None:

@@ -16,7 +16,7 @@ from tempfile import NamedTemporaryFile
 
 from tools.cluster import until
 
-from ..scratch import LONG_LEASE, WORKLOAD, Scratch, deployment, scratch
+from ..scratch import LONG_LEASE, LOWEST_SERVED_LEVEL, WORKLOAD, Scratch, deployment, scratch
 from . import app_sessions, ledger_sessions, node_files, stop_sessions, workflow_sessions
 
 DIRECTORY = Path(__file__).parents[1] / "data"
@@ -118,11 +118,12 @@ def check(commit: str, binary: Path, *, encrypts: bool = False) -> list[str]:
         phases = {entry["session"]: entry["phase"] for entry in sessions if "app" not in entry}
         result = json.loads((cluster.directory / "result-running.json").read_text())
         (level,) = cluster.query("cluster", "level")
+        stored_level = int((cluster.directory / "level").read_text())
         expectations = {
             "both sessions are completed": phases == {"done": "completed", "running": "completed"},
             "the running session continues from its checkpoint": result["base"] > 0 and result["first"] == 1,
             "numbers are unchanged": not (cluster.directory / "altered-numbers").exists(),
-            "the feature level is not raised at once": level["level"] == int((cluster.directory / "level").read_text()),
+            "only a level that is not served is raised at once": level["level"] == max(stored_level, LOWEST_SERVED_LEVEL),
         }
         if commit != FIRST_RELEASE:
             expectations["the step is not repeated"] = result["charged_by"] == 1
@@ -132,7 +133,7 @@ def check(commit: str, binary: Path, *, encrypts: bool = False) -> list[str]:
         if commit not in _WITHOUT_WORKFLOWS:
             expectations |= workflow_sessions.complete(cluster, web)
         if commit not in _WITHOUT_LEDGERS:
-            # The other sessions have ended at the level of their release. These meet the newest rules.
+            # The other sessions have ended at the lowest served level. These meet the newest rules.
             cluster.raise_level()
             ledger_sessions.resume(cluster, ledger_sessions.python(commit), web)
             expectations |= ledger_sessions.judge(cluster, ledger_sessions.python(commit))

@@ -1,6 +1,6 @@
 """A data directory in which the Python SDK of each release has left an order that owes a partial refund, and the check that none pays too much.
 
-One binary writes the archive. It hosts each SDK at the feature level of that SDK's release, once for each of its editions.
+One binary writes the archive. It hosts each SDK once for each of its editions.
 """
 
 import io
@@ -8,15 +8,13 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-from tools.cluster import until
-
 from ..scratch import LONG_LEASE, Scratch, scratch
 from . import data_directories, sessions, workflow_sessions
 
 DIRECTORY = data_directories.DIRECTORY / "refunds"
-# The feature level and the number of editions of each release that has compensations as closures.
-_SDKS = {"be91d4be": (6, 1), "fe7b329e": (7, 1), "acd68799": (8, 2), "4e215796": (9, 3), "cad44a49": (10, 3), "cf139602": (11, 3)}
-_ORDERS = {f"{commit}-{edition}": (commit, edition) for commit, (_, count) in _SDKS.items() for edition in range(1, count + 1)}
+# The number of editions of each release that has compensations as closures.
+_SDKS = {"be91d4be": 1, "fe7b329e": 1, "acd68799": 2, "4e215796": 3, "cad44a49": 3, "cf139602": 3}
+_ORDERS = {f"{commit}-{edition}": (commit, edition) for commit, count in _SDKS.items() for edition in range(1, count + 1)}
 
 
 def releases() -> list[str]:
@@ -30,11 +28,10 @@ def write(commit: str, binary: Path) -> None:
         data_directories.prepare(cluster, commit)
         sessions.copy_workload(cluster, "front-desk")
         source = (cluster.directory / "front-desk/returns.py").read_text()
-        for release, (level, _) in _SDKS.items():
+        for release in _SDKS:
             cluster.environment["PYTHONPATH"] = str(_extract_sdk(cluster, release))
-            cluster.add_node(LONG_LEASE, f"--highest-level={level}", "--raise-after=1s", "--offload-after=1s")
+            cluster.add_node(LONG_LEASE, "--offload-after=1s")
             cluster.add_agent("west", workflow_sessions.blob_store(cluster))
-            _wait_for_level(cluster, level)
             for order, (owner, edition) in _ORDERS.items():
                 if owner == release:
                     _leave_waiting(cluster, source, order, edition)
@@ -53,10 +50,6 @@ def check(commit: str, binary: Path) -> list[str]:
         for order in _ORDERS:
             sessions.approve(cluster, order)
         return [wrong for order in _ORDERS if (wrong := _judge(cluster, order))]
-
-
-def _wait_for_level(cluster: Scratch, level: int) -> None:
-    until(lambda: cluster.query("cluster", "level")[0]["level"] == level, f"feature level {level}")
 
 
 def _extract_sdk(cluster: Scratch, release: str) -> Path:

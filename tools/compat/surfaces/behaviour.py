@@ -135,7 +135,7 @@ class _DeploymentTour(Tour):
         self.cluster.write("external.toml", deployment(command_b='["rekindle", "outside"]'))
         self.note("session start external.toml --session external")
         self.wait_until("session logs external --role B", "ping")
-        self.note("session say external --role B pong")
+        self.note("session signal external --role B pong")
         watcher = self.cluster.spawn("watcher", "session", "watch", "external", "-o", "json")
         until(lambda: '"event":"started"' in (self.cluster.directory / "watcher.log").read_text(), "the watcher")
         watcher.send_signal(signal.SIGTERM)
@@ -162,7 +162,7 @@ class _DeploymentTour(Tour):
             "cluster status",
             "cluster members",
             "cluster level",
-            "cluster token create reader reader.token --right read --sessions team/",
+            "cluster token create reader reader.token --permission read --sessions team/",
             "cluster token list",
             "cluster token revoke reader",
             "cluster snapshot save backup",

@@ -255,7 +255,7 @@ pub(crate) fn impossible_receive(track: &Track, receives: &[Receive], env: &Env)
     let (first, network) = (receives.first()?, &*env.network);
     let machine = track.machine(network);
     // Such a role is dropped when the others finish, as it would be in a loop.
-    if env.rules.idle_receives && machine.on_demand && track.progress.cursor.is_final(machine) {
+    if machine.on_demand && track.progress.cursor.is_final(machine) {
         return None;
     }
     if track.recorded().is_some() || track.was_ended() || !awaited(track, receives, network).is_empty() {

@@ -12,7 +12,6 @@ use rekindle_statemachine::apps::directive::{Assignment, Notices, ToAgent, ToLea
 use rekindle_statemachine::apps::journal::{Release, Report};
 use rekindle_statemachine::apps::relocation::Relocations;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
-use rekindle_statemachine::apps::session::Rules;
 use rekindle_statemachine::apps::spread::DelegationId;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation, SessionId};
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId};
@@ -149,7 +148,7 @@ impl Engine {
             return;
         };
         let (version, layout) = (assignment.notices.version, assignment.notices.layout.clone());
-        let keeps_transcripts = Rules::of(assignment.level).extensions && spec.survives_its_home();
+        let keeps_transcripts = spec.survives_its_home();
         let inherits = keeps_transcripts && assignment.loss.is_some();
         let binding = assignment.binding.clone();
         let deaths = assignment.deaths.clone();

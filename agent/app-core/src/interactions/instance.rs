@@ -332,7 +332,7 @@ impl Step {
 
     /// Whether its role may continue without `result`. Votes and the transcripts of a spread session need every answer.
     pub(super) fn may_run_ahead(&self, env: &Env) -> bool {
-        self.call.as_ref().is_some_and(|it| it.ahead) && env.rules.early_results && env.has_direct_workers()
+        self.call.as_ref().is_some_and(|it| it.ahead) && env.has_direct_workers()
     }
 
     /// Whether it is the first attempt of an effect that does not wait for any record of its own, in a role that no failure rolls back.

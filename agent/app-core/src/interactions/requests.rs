@@ -41,7 +41,7 @@ pub(crate) fn send(
     (to, label, place): (String, String, Option<String>),
     (payload, declared_digest): (Payload, Option<u64>),
 ) {
-    let (network, digest) = (&*env.network, declared_digest.unwrap_or_else(|| digest(&payload, env.rules.extensions)));
+    let (network, digest) = (&*env.network, declared_digest.unwrap_or_else(|| digest(&payload)));
     let Some(members) = members_named(network, &to) else {
         return instance.actions.push_back(Action::Send { to, label, payload, digest, copies: 1, place });
     };
@@ -79,7 +79,7 @@ pub(crate) fn accept(
         )));
     }
     instance.matcher.needs_places = instance.places.are_needed;
-    instance.matcher.offer((request, input), track, env, reporter)?;
+    instance.matcher.offer((request, input), track, reporter)?;
     queue_matched((track, instance), env, reporter, calls)
 }
 
@@ -153,7 +153,7 @@ fn queue(
             limit,
         } => {
             let limited = limit.map(|limit| Limited::new(*limit, &env.spec)).transpose()?;
-            let post = call.as_mut().map_or(Ok(None), |call| outgoing_signals::take(call, input, env))?;
+            let post = call.as_mut().map_or(Ok(None), |call| outgoing_signals::take(call, input))?;
             instance.steps.push(Step {
                 request,
                 attempt: Attempt { key, name, number: attempt },
@@ -193,24 +193,30 @@ fn queue(
             ..
         } => {
             let span = trace.and_then(|it| TraceContext::parse(&it.traceparent, &it.tracestate));
-            let span = span.filter(|_| timeline.is_enabled());
             let waits = [started.map(|it| (it, format!("{key}{STARTED_KEY}"))), request.map(|it| (it, key.clone()))];
             let [on_start, on_finish] = waits.clone().map(|wait| wait.map(|(_, key)| key));
             let (id, app) = (child_id(track, env, &name), excerpt(&app, limits::LABEL_BYTES));
             let detached = on_finish.is_none();
-            // Earlier releases used `key` to name children, not to order them, so it is ignored until the cluster's upgrade is complete.
-            let flow = Some(Flow { key: bounded_key(&flow.key), ..flow }).filter(|_| env.rules.extensions);
-            let flow = flow.unwrap_or_default();
-            let is_protected = protected && env.rules.stops;
-            let child =
-                ChildRequest { app, id, input, timeout_ms, on_start, on_finish, detached, sizes, flow, is_protected };
+            let flow = Flow { key: bounded_key(&flow.key), ..flow };
+            let child = ChildRequest {
+                app,
+                id,
+                input,
+                timeout_ms,
+                on_start,
+                on_finish,
+                detached,
+                sizes,
+                flow,
+                is_protected: protected,
+            };
             // The request that is answered last registers the child, so that a replay does so for as long as it waits.
             let mut cause = Some(Cause::Child(Box::new(child), span));
             for (request, own) in waits.into_iter().flatten().rev() {
                 instance.sleeps.push(Sleep {
                     key: own,
                     is_child: true,
-                    is_protected: is_protected || detached,
+                    is_protected: protected || detached,
                     signature: signature.take(),
                     ..Sleep::new(request, key.clone(), cause.take())
                 });

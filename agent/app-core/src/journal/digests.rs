@@ -10,8 +10,12 @@ const END_BYTES: usize = 32 << 10;
 const MAX_DEPTH: usize = 128;
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The digest of a payload. Without `covers_middle`, as at feature level 5, it ignores the middle of a large payload.
-pub(crate) fn digest(payload: &Payload, covers_middle: bool) -> u64 {
+pub(crate) fn digest(payload: &Payload) -> u64 {
+    hash_of(payload, true)
+}
+
+/// Without `covers_middle`, it ignores the middle of a large payload, as the journals of release 0.2.0 do.
+fn hash_of(payload: &Payload, covers_middle: bool) -> u64 {
     let (head, rest) = payload.data.split_at(payload.data.len().min(END_BYTES));
     let (middle, tail) = rest.split_at(rest.len().saturating_sub(END_BYTES));
     let mut hasher = blake3::Hasher::new();
@@ -25,7 +29,7 @@ pub(crate) fn digest(payload: &Payload, covers_middle: bool) -> u64 {
 /// A digest of JSON that ignores the order in objects and arrays, because that of a map or a set differs between processes.
 pub(crate) fn unordered(payload: &Payload) -> u64 {
     if !is_json(&payload.content_type) {
-        return digest(payload, true);
+        return digest(payload);
     }
     // For each open bracket: the hash of its member's text before it, and the sum of the members that precede that one.
     let mut open = Vec::new();
@@ -38,7 +42,7 @@ pub(crate) fn unordered(payload: &Payload) -> u64 {
         match byte {
             _ if !is_structure => member = (member.rotate_left(5) ^ u64::from(byte)).wrapping_mul(MULTIPLIER),
             b',' => sum = sum.wrapping_add(mix(std::mem::take(&mut member))),
-            b'{' | b'[' if open.len() == MAX_DEPTH => return digest(payload, true),
+            b'{' | b'[' if open.len() == MAX_DEPTH => return digest(payload),
             b'{' | b'[' => open.push((std::mem::take(&mut member), std::mem::take(&mut sum))),
             _ => {
                 let content = mix(sum.wrapping_add(mix(member)) ^ u64::from(byte));
@@ -60,12 +64,12 @@ fn mix(hash: u64) -> u64 {
 
 /// The digest of a child's app, family sizes and input.
 pub(crate) fn of_child(app: &str, sizes: &BTreeMap<String, u32>, input: &Payload) -> u64 {
-    digest(&Payload::json(format!("{app} {sizes:?} {}", digest(input, true))), true)
+    digest(&Payload::json(format!("{app} {sizes:?} {}", digest(input))))
 }
 
 /// Whether a payload with this `own` digest is the recorded one. The journal may be from feature level 5.
 pub(crate) fn is_same(payload: &Payload, own: u64, recorded: u64) -> bool {
-    own == recorded || digest(payload, false) == recorded
+    own == recorded || hash_of(payload, false) == recorded
 }
 
 #[cfg(test)]
@@ -80,8 +84,8 @@ mod tests {
 
     #[test]
     fn a_difference_in_the_middle_is_detected() {
-        assert!(is_same(&large(1), digest(&large(1), true), digest(&large(1), true)));
-        assert!(!is_same(&large(2), digest(&large(2), true), digest(&large(1), true)));
+        assert!(is_same(&large(1), digest(&large(1)), digest(&large(1))));
+        assert!(!is_same(&large(2), digest(&large(2)), digest(&large(1))));
     }
 
     #[test]
@@ -115,7 +119,7 @@ mod tests {
         let released =
             blake3::Hasher::new().update(&200_000_u64.to_le_bytes()).update(&vec![7; 2 * END_BYTES]).finalize();
         let released = u64::from_le_bytes(*released.as_bytes().first_chunk().expect("32 bytes"));
-        assert_eq!(digest(&large(1), false), released);
-        assert!(is_same(&large(1), digest(&large(1), true), released));
+        assert_eq!(hash_of(&large(1), false), released);
+        assert!(is_same(&large(1), digest(&large(1)), released));
     }
 }

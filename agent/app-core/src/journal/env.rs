@@ -33,8 +33,10 @@ pub(crate) struct Env {
     pub(crate) cuts_replay: bool,
     /// Until when the roles may still be on their way to steps that a lost agent has started. A stop waits for that.
     pub(crate) seeks_unrecorded: Option<EntryTime>,
-    /// Those of its assignment. Only attached workers get grants, and not in a trial.
+    /// Those of its assignment.
     pub(crate) rules: Rules,
+    /// Only attached workers get grants, and not in a trial.
+    pub(crate) grants_attempts: bool,
     /// Whether `max_concurrent_per_key` applies to the session.
     pub(crate) holds_key: bool,
     /// A pending resize or upgrade, and the loops at whose head it can take effect.

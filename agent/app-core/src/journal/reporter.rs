@@ -274,14 +274,10 @@ impl Reporter {
     }
 
     /// Takes a nondeterministic role past its checkpoint, because it shows something that the next instance might not show again.
-    pub(crate) fn note_shown(&mut self, track: &mut Track, env: &Env) {
+    pub(crate) fn note_shown(&mut self, track: &mut Track) {
         let is_at_checkpoint =
             track.recorded().is_none() && track.resume_position() == track.end() && !track.is_retired();
-        if env.rules.ledger
-            && track.is_nondeterministic()
-            && is_at_checkpoint
-            && !Mutant::EvictedAfterShowing.is_injected()
-        {
+        if track.is_nondeterministic() && is_at_checkpoint && !Mutant::EvictedAfterShowing.is_injected() {
             self.record(track, Event::Shown);
         }
     }
@@ -317,8 +313,7 @@ impl Reporter {
         (stays_down, death): (bool, Option<Death>),
         env: &Env,
     ) {
-        let mut death =
-            death.filter(|_| env.rules.shared_recoveries).map(|it| Box::new(Death { epoch: self.epoch, ..it }));
+        let mut death = death.map(|it| Box::new(Death { epoch: self.epoch, ..it }));
         // Only the first recovery needs the other roles, of which a family may have thousands.
         if let Some(death) = &mut death
             && self.dead_worker.replace(death.worker) == Some(death.worker)

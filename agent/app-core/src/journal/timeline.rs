@@ -6,7 +6,6 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Attempt, Message, Record, StepOutcome, Verdict};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::revision::RevisionSpec;
-use rekindle_statemachine::apps::session::Rules;
 use rekindle_statemachine::apps::timeline::{Entry, Kind, MODEL_CALL, ModelUsage, cut, preview};
 use rekindle_statemachine::ids::EntryTime;
 
@@ -16,25 +15,16 @@ use super::Track;
 /// messages stays out of the log.
 const MAX_PENDING_MESSAGES: usize = 256;
 
-/// The default records nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
-    is_enabled: bool,
     records_arguments: bool,
-    sums_tokens: bool,
     pending: VecDeque<Entry>,
     omitted: u64,
 }
 
 impl Recorder {
-    pub(crate) fn new(rules: Rules, spec: &RevisionSpec) -> Self {
-        let (is_enabled, records_arguments) = (rules.extensions, !spec.omits_arguments);
-        Recorder { is_enabled, records_arguments, sums_tokens: rules.model_usage, ..Recorder::default() }
-    }
-
-    /// Whether the cluster's feature level has timelines and trace context.
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.is_enabled
+    pub(crate) fn new(spec: &RevisionSpec) -> Self {
+        Recorder { records_arguments: !spec.omits_arguments, ..Recorder::default() }
     }
 
     /// A worker's description of a step's arguments in parentheses, or nothing if it is not recorded.
@@ -68,7 +58,7 @@ impl Recorder {
         let duration_ms = started.map_or(0, |started| outcome.time.0.saturating_sub(started.0));
         let kind = Kind::StepEnded { attempt: outcome.attempt.clone(), verdict: outcome.verdict, duration_ms, value };
         self.add(track, outcome.time, kind);
-        if let Some(usage) = result.filter(|_| self.sums_tokens).and_then(model_usage) {
+        if let Some(usage) = result.and_then(model_usage) {
             self.add(track, outcome.time, Kind::ModelUsed(usage));
         }
     }
@@ -121,9 +111,7 @@ impl Recorder {
     }
 
     fn add(&mut self, track: &Track, time: EntryTime, kind: Kind) {
-        if self.is_enabled {
-            self.pending.push_back(Entry { time, role: track.role, position: track.progress.position, kind });
-        }
+        self.pending.push_back(Entry { time, role: track.role, position: track.progress.position, kind });
     }
 
     /// The entries since the last call.

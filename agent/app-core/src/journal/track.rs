@@ -1,5 +1,9 @@
 //! One role's journal and the monitor's position in it. A new instance rewinds to the checkpoint and replays the recorded events; after the
 //! last one it is live, and its new events are appended.
+//!
+//! Invariants
+//! * the position is between the base checkpoint and the end, and only a live instance changes the end;
+//! * neither a cut nor a checkpoint goes back behind the base, which is stable.
 
 use std::collections::BTreeMap;
 
@@ -216,11 +220,14 @@ impl Track {
 
     /// Deletes the events and checkpoints past a position, and rewinds. Returns the events.
     pub(crate) fn cut(&mut self, position: u64) -> Vec<Event> {
+        debug_assert!(position >= self.base.position, "a cut never passes the stable line");
+        debug_assert!(position <= self.end(), "a cut is inside the journal");
         let kept = usize::try_from(position - self.base.position).unwrap_or(usize::MAX);
         let removed = self.events.split_off(kept.min(self.events.len()));
         self.event_bytes -= removed.iter().map(logged_bytes).sum::<usize>();
         self.hidden = (self.base.position..).zip(&self.events).filter_map(|(at, it)| hidden_round(it, at)).collect();
         self.forget_checkpoints_after(position);
+        debug_assert!(self.has_exact_size(), "the size follows the events");
         self.rewind();
         removed
     }
@@ -265,6 +272,10 @@ impl Track {
     /// The number of events since the checkpoint.
     pub(crate) fn len(&self) -> usize {
         self.events.len()
+    }
+
+    fn has_exact_size(&self) -> bool {
+        self.event_bytes == self.events.iter().map(logged_bytes).sum::<usize>()
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -408,6 +419,7 @@ impl Track {
 
     /// Deletes outcomes that [`Track::retractable`] has returned.
     pub(crate) fn retract(&mut self, steps: &[u64]) {
+        debug_assert!(steps.is_empty() || self.recorded().is_none(), "a replay retracts no outcome");
         for event in self.events.extract_if(.., |event| event.is_outcome_of(steps)) {
             self.event_bytes -= logged_bytes(&event);
             self.progress.position -= 1;
@@ -435,6 +447,7 @@ impl Track {
     /// Moves past the recorded event, or past this new one.
     pub(crate) fn pass(&mut self, new: Option<Event>) {
         if let Some(event) = new {
+            debug_assert_eq!(self.progress.position, self.end(), "only a live instance appends an event");
             self.event_bytes += logged_bytes(&event);
             if let Some((from, to)) = hidden_round(&event, self.progress.position) {
                 self.hidden.insert(from, to);
@@ -443,6 +456,7 @@ impl Track {
             self.events.push(event);
         }
         self.progress.position += 1;
+        debug_assert!(self.progress.position <= self.end(), "a replay passes only recorded events");
     }
 
     pub(crate) fn advance_clock(&mut self, to: EntryTime) -> u64 {
@@ -452,6 +466,8 @@ impl Track {
 
     /// Makes a checkpoint the base, and drops the events before it.
     pub(crate) fn commit(&mut self, checkpoint: &Checkpoint) {
+        debug_assert!(checkpoint.progress.position >= self.base.position, "the base never goes back");
+        debug_assert!(checkpoint.progress.position <= self.end(), "a checkpoint follows only recorded events");
         let passed = usize::try_from(checkpoint.progress.position - self.base.position).unwrap_or(usize::MAX);
         self.event_bytes -= self.events.drain(..passed).map(|event| logged_bytes(&event)).sum::<usize>();
         self.hidden.retain(|from, _| *from >= checkpoint.progress.position);

@@ -7,9 +7,7 @@ use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::ToWorker;
 
-use super::{
-    Output, Session, attempts, external, inheritance, launch, relocation, reshaping, residence, review, runner,
-};
+use super::{Output, Session, attempts, external, inheritance, launch, relocation, reshaping, review, runner};
 use crate::supervisor::checkpoints::stable_line;
 use crate::supervisor::effects::{compensation, discrepancies, doubts, unrecorded, untaken};
 use crate::supervisor::{Gate, Lifecycle, Role, Slot, Stores, branches, coded_roles, dependencies, failures, rollback};
@@ -38,7 +36,7 @@ impl Session {
             }
             self.residence.decide(&mut self.slots, &self.env, &mut self.stores);
         }
-        if self.env.rules.grants && !self.residence.is_closed() {
+        if self.env.grants_attempts && !self.residence.is_closed() {
             attempts::grant(&mut self.slots, &self.env, &mut self.stores);
         }
         self.residence.abort(&mut self.slots, &self.env, &mut self.stores, out);
@@ -164,13 +162,8 @@ impl Session {
                 && coded_roles(slots).all(|role| role.setback.is_none())
                 && !unrecorded::conclude(slots, env, stores)
                 && !stable_line::store_choices(slots, env, stores)
-                && !discrepancies::resolve(slots, env, stores, |slots, stores| {
-                    residence::is_finished(slots, env, &stores.channels)
-                })
-                && (trial.is_some()
-                    || !untaken::resolve(slots, env, stores, |slots, stores| {
-                        residence::is_finished(slots, env, &stores.channels)
-                    }))
+                && !discrepancies::resolve(slots, env, stores)
+                && (trial.is_some() || !untaken::resolve(slots, env, stores))
                 && !stable_line::release_awaited(slots, env, stores)
                 && !external::skip_outvoted(slots, env, &mut stores.reporter, &mut stores.channels)
                 && !reshaping::release_laggards(slots, env, stores)
@@ -184,7 +177,7 @@ impl Session {
 
     /// Compensations start when every role has finished its own cleanup, and run one at a time, newest first.
     fn compensation_turn(&self) -> Option<u64> {
-        self.env.stop.as_ref().filter(|_| !compensation::is_pending(&self.stores.calls, &self.env))?;
+        self.env.stop.as_ref().filter(|_| !compensation::is_pending(&self.stores.calls))?;
         let mut unfinished = coded_roles(&self.slots).filter(|role| role.lifecycle != Lifecycle::Finished);
         unfinished.try_fold(0, |newest, role| Some(role.compensation_order()?.max(newest)))
     }

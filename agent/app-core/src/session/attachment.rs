@@ -13,9 +13,9 @@ use super::Session;
 const MAX_WAIT_BYTES: usize = 256 << 10;
 
 impl Session {
-    /// Whether its cluster stores versions and deaths, and it can still report them.
+    /// Whether it has attached workers, and can still report their versions and deaths.
     pub(crate) fn stores_workers(&self) -> bool {
-        self.env.rules.bindings && self.env.spec.is_attached() && !self.residence.is_closed()
+        self.env.spec.is_attached() && !self.residence.is_closed()
     }
 
     /// The record is durable before anything that the role does in that version.

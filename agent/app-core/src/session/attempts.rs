@@ -34,7 +34,7 @@ pub(crate) struct Attempts<'a> {
 
 impl<'a> Attempts<'a> {
     pub(super) fn of(slot: &'a mut Slot, env: &'a Env, stores: &'a mut Stores) -> Option<Self> {
-        let role = slot.role.as_mut().filter(|_| env.rules.grants)?;
+        let role = slot.role.as_mut().filter(|_| env.grants_attempts)?;
         Some(Attempts { role, track: &mut slot.track, incarnation: slot.incarnation, env, stores })
     }
 

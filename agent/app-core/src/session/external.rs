@@ -1,6 +1,6 @@
 //! Plays an external role: it receives whatever is sent to it, and sends what clients signal.
 
-use rekindle_protocol::network::{Network, Transition};
+use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::journal::{Event, Question, Record, Signal};
 use rekindle_statemachine::apps::payload::Payload;
 
@@ -32,16 +32,6 @@ pub(super) fn awaits_signal(track: &Track, network: &Network) -> bool {
     track.answers(network).next().is_some()
 }
 
-/// Whether the role is external and a quorum has been reached without it, so that its next message would be discarded.
-pub(super) fn is_outvoted(slot: &Slot, slots: &[Slot], network: &Network) -> bool {
-    let track = &slot.track;
-    let is_discarded = |it: Transition<'_>| {
-        let to = it.edge.action.peer;
-        slots[to.index()].track.progress.received.get(track.role) > track.progress.sent.get(to)
-    };
-    slot.role.is_none() && awaits_signal(track, network) && track.answers(network).all(is_discarded)
-}
-
 /// Closes the question of each outvoted member to which a peer has already sent the next message. Returns whether there were any.
 ///
 /// Otherwise a member's answer to the next question would be discarded in place of the missing one.
@@ -49,7 +39,7 @@ pub(super) fn skip_outvoted(slots: &mut [Slot], env: &Env, reporter: &mut Report
     let mut any = false;
     for at in 0..slots.len() {
         let track = &slots[at].track;
-        if env.stop.is_some() || track.recorded().is_some() || !is_outvoted(&slots[at], slots, &env.network) {
+        if env.stop.is_some() || track.recorded().is_some() || !slots[at].is_outvoted(slots, &env.network) {
             continue;
         }
         let has_sent_more =

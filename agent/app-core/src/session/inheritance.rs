@@ -30,7 +30,7 @@ pub(super) fn continues_from(slot: &Slot, env: &Env, calls: &CallLog, stamp: Sta
         && !track.progress.down
         && env.stop.is_none()
         // The instance started after a compensation whose record was lost. It would be given the outcome of the compensated step.
-        && !compensation::is_pending_for(track.role, calls, env)
+        && !compensation::is_pending_for(track.role, calls)
 }
 
 /// Adopts an inherited instance for the role, at the instance's checkpoint with this number.

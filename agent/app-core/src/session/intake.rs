@@ -58,7 +58,7 @@ pub(super) fn accept(
     stopping::record_before(&header, role, track, reporter);
     let instance = &mut role.instance;
     // The copies of a replicated role send their memos at any time, so one must not end its idleness.
-    if matches!(header, FromWorker::Memo { .. }) && env.rules.matching && role.lifecycle == Lifecycle::Running {
+    if matches!(header, FromWorker::Memo { .. }) && role.lifecycle == Lifecycle::Running {
         if matches!(&header, FromWorker::Memo { key, .. } if key.starts_with(CLOCK_MEMO)) {
             check_backlog(instance, &header, &data)?;
             instance.actions.push_back(Action::Reading(Box::new(header)));
@@ -68,7 +68,7 @@ pub(super) fn accept(
     }
     instance.has_shown_edition = true;
     if let FromWorker::Drawn(drawn) = header {
-        if env.rules.draws && role.lifecycle == Lifecycle::Running {
+        if role.lifecycle == Lifecycle::Running {
             check_backlog(instance, &header, &data)?;
             instance.actions.push_back(Action::Draw(drawn));
         }
@@ -88,7 +88,7 @@ pub(super) fn accept(
         return Ok(());
     }
     // A restart can take back the abandonment of a step, but not the cancellation of a child.
-    let is_undone_by_restart = env.rules.exact_replay && matches!(header, FromWorker::Withdraw { .. });
+    let is_undone_by_restart = matches!(header, FromWorker::Withdraw { .. });
     if !is_undone_by_restart
         && !matches!(
             header,
@@ -135,9 +135,6 @@ fn accept_stop(
     (reporter, calls): (&mut Reporter, &mut CallLog),
     header: FromWorker,
 ) -> Result<(), Violation> {
-    if !env.rules.stops {
-        return Err(Violation::Frame("it uses the frames of stops, which need feature level 9".to_owned()));
-    }
     match header {
         FromWorker::Abandon { key, attempt, grace_ms, interrupted, repeated } if key.len() <= limits::KEY_BYTES => {
             abandonment::abandon(
@@ -149,7 +146,7 @@ fn accept_stop(
                 calls,
             );
         }
-        FromWorker::Unreceived { key, untaken } if key.len() <= limits::KEY_BYTES && env.rules.exact_replay => {
+        FromWorker::Unreceived { key, untaken } if key.len() <= limits::KEY_BYTES => {
             let key = role.instance.matcher.key_of(&key);
             abandonment::note_loss((track, &mut role.instance), (&key, untaken), env, reporter, calls);
         }
@@ -178,7 +175,7 @@ fn log_cancelled_step(
     let is_new = key.rsplit_once('/').is_some_and(|(step, _)| calls.call(track.role, step).is_none());
     if is_new && call.signature.is_some() && !call.readonly && track.recorded().is_none() {
         reporter.log(track.role, "warning", format!("step `{name}` was cancelled before it could run"), env);
-        abandonment::name_preempted((track, instance), name, env, reporter);
+        abandonment::name_preempted((track, instance), name, reporter);
     }
 }
 
@@ -267,7 +264,7 @@ fn dispatch(
             return accept_stop(role, track, env, (reporter, calls), header);
         }
         FromWorker::Elapse { timers, seen, optional } => {
-            return native_timers::accept(instance, env, DueTimers { timers, seen, is_optional: optional });
+            return native_timers::accept(instance, DueTimers { timers, seen, is_optional: optional });
         }
         FromWorker::Send { to, label, content_type, place, digest } => {
             requests::send((track.role, instance), env, (to, label, place), (payload(content_type), digest));
@@ -332,7 +329,7 @@ fn accept_request(
         | FromWorker::Expect { .. }
         | FromWorker::Unread { .. }
         | FromWorker::Callback { .. } => return signals::accept(instance, env, header, Payload::default()),
-        FromWorker::Step { call: Some(call), .. } if call.marker && env.rules.ledger => {
+        FromWorker::Step { call: Some(call), .. } if call.marker => {
             requests::accept((track, instance), env, (reporter, calls), header, Payload::default())?;
             role.steps.mark((track, instance), env, reporter, calls);
             return Ok(());

@@ -24,7 +24,6 @@ pub(super) struct Identity {
     pub(super) public_url: String,
     pub(super) started: EntryTime,
     pub(super) trace: Option<TraceContext>,
-    /// `None` below feature level 11.
     pub(super) priority: Option<i32>,
 }
 
@@ -71,10 +70,7 @@ pub(super) fn launch(
         let joined = track.base().joined;
         let effects = stores.calls.state.effects_of(track.role);
         let matcher = if compensation.is_none() { role.matcher(track, env, &stores.calls) } else { Matcher::default() };
-        let ledger = env
-            .rules
-            .ledger
-            .then(|| ledger((track, role, &matcher), compensation.as_deref(), identity, env, stores, &prompts));
+        let ledger = Some(ledger((track, role, &matcher), compensation.as_deref(), identity, env, stores, &prompts));
         let start = ToWorker::Start {
             session: env.id.0.clone(),
             generation: env.generation.0,
@@ -94,7 +90,7 @@ pub(super) fn launch(
             replay: track.remaining(),
             replica: None,
             stable_keys: identity.stable_keys,
-            undo: env.rules.extensions.then_some(if only_compensates {
+            undo: Some(if only_compensates {
                 Undo::Only
             } else if track.may_lose_steps(machine) {
                 Undo::Describe
@@ -103,7 +99,7 @@ pub(super) fn launch(
             }),
             exposed: track.is_exposed,
             workflow: env.spec.workflow.clone(),
-            signals: env.rules.extensions,
+            signals: true,
             ledger,
             public_url: identity.public_url.clone(),
             machine: Machine::of(network, machine),
@@ -112,8 +108,8 @@ pub(super) fn launch(
                 parent: identity.trace.clone(),
                 started: identity.started.0,
                 replayed: track.recorded_answers(),
-                waited: env.rules.reruns && role.waited_at == Some(track.end()),
-                trial: env.rules.ledger && is_trial,
+                waited: role.waited_at == Some(track.end()),
+                trial: is_trial,
             })),
         };
         match compensation {
@@ -122,9 +118,9 @@ pub(super) fn launch(
         }
         role.instance.matcher = matcher;
         role.instance.shown = Shown::new(track, &stores.calls);
-        role.instance.needs_sweep = env.rules.ledger
-            && effects.is_some_and(|it| it.was_cut || (track.is_nondeterministic() && !it.calls.is_empty()));
-        if env.rules.extensions && env.spec.survives_its_home() {
+        role.instance.needs_sweep =
+            effects.is_some_and(|it| it.was_cut || (track.is_nondeterministic() && !it.calls.is_empty()));
+        if env.spec.survives_its_home() {
             role.instance.marks = Some(Box::new(Marks::start(track, stores.calls.state.count, only_compensates)));
         }
         out.push(Output::Launch(track.role));
@@ -143,14 +139,14 @@ fn ledger(
     Box::new(LedgerInfo {
         extended: true,
         priority: identity.priority,
-        remaining_ms: env.remaining_ms().filter(|_| env.rules.skipped_waits),
-        stops: env.rules.stops,
-        links: env.rules.links,
-        posts: env.rules.outgoing_signals,
-        heartbeats: env.rules.heartbeats,
-        unreceived: env.rules.exact_replay,
+        remaining_ms: env.remaining_ms(),
+        stops: true,
+        links: true,
+        posts: true,
+        heartbeats: true,
+        unreceived: true,
         firings: native_timers::recorded(track, env),
-        reference: env.rules.matching.then_some(env.generation.0),
+        reference: Some(env.generation.0),
         uuids: calls.uuid_info(track.role),
         fork: lineage::info(track, &calls.state, &env.network, prompts),
         callbacks: calls.state.effects_of(track.role).map(|it| it.callback_executions.clone()).unwrap_or_default(),
@@ -159,6 +155,6 @@ fn ledger(
             Duty::Settle(step) => Some(step.clone()),
             Duty::Undo(_) => None,
         }),
-        matching: env.rules.matching.then(|| memos::info((track, matcher), env, calls, &role.waits, messages())),
+        matching: Some(memos::info((track, matcher), env, calls, &role.waits, messages())),
     })
 }

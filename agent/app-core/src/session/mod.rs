@@ -111,7 +111,7 @@ impl Session {
     pub(crate) fn begin_trial(&mut self, fired: Vec<(RoleId, FiredTimer)>) {
         self.stores.inbox.withheld = fired;
         self.trial = Some(Box::default());
-        self.env.rules.grants = false;
+        self.env.grants_attempts = false;
     }
 
     pub(crate) fn is_trial(&self) -> bool {
@@ -264,7 +264,7 @@ impl Session {
         now: EntryTime,
     ) -> Option<late_successes::Held> {
         self.env.now = now;
-        let role = self.env.network.role(&late.role).filter(|_| self.env.rules.doubts)?;
+        let role = self.env.network.role(&late.role)?;
         late_successes::accept(&self.slots[role.index()], &self.env, &mut self.stores, late, value)
     }
 
@@ -334,7 +334,7 @@ impl Session {
 
     /// Whether its running steps are to be told that the session is stopping.
     pub(crate) fn announces_stop(&self) -> bool {
-        self.env.rules.stragglers && self.env.stop.is_some()
+        self.env.stop.is_some()
     }
 
     pub(crate) fn acknowledge(&mut self, sequence: u64) {

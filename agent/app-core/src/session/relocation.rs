@@ -39,7 +39,7 @@ pub(super) fn complete(slot: &mut Slot, env: &Env, Stores { reporter, calls, .. 
     let Some(role) = slot.role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running) else { return };
     let (instance, is_stopping) = (&mut role.instance, env.stop.is_some());
     // In edition 3, the stop has to arrive at a call for which a replay waits too.
-    let is_cancelled_here = is_stopping && !calls.edition_rules(slot.track.role, env).settles_calls;
+    let is_cancelled_here = is_stopping && !calls.state.edition_rules(slot.track.role).settles_calls;
     if is_cancelled_here && instance.has_stopped() && instance.evacuation_deadline().is_none() {
         instance.relocation = None;
     }

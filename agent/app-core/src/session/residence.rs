@@ -15,7 +15,7 @@ use crate::interactions::CallLog;
 use crate::journal::{Env, Reporter};
 use crate::supervisor::checkpoints::stable_line;
 use crate::supervisor::effects::compensation;
-use crate::supervisor::{Checkpointer, Lifecycle, Slot, Stores, branches, coded_roles};
+use crate::supervisor::{Checkpointer, Lifecycle, Slot, Stores, branches, coded_roles, is_finished};
 
 #[derive(Debug, Default)]
 pub(crate) struct Residence {
@@ -64,17 +64,16 @@ impl Residence {
 
     /// Finishes, evicts or pauses the session if its roles cannot or need not continue here.
     pub(super) fn decide(&mut self, slots: &mut [Slot], env: &Env, stores: &mut Stores) {
-        let must_leave = self.is_draining || (env.rules.ledger && stores.checkpointer.is_leaving);
+        let must_leave = self.is_draining || stores.checkpointer.is_leaving;
         self.leaving_since = must_leave.then(|| self.leaving_since.unwrap_or(env.now));
         self.warn_of_limit(slots, env, &mut stores.reporter);
         let is_at_checkpoint = |slot| stable_line::is_at_checkpoint(slot, &stores.calls);
         let may_leave = stores.checkpointer.is_leaving && slots.iter().all(is_at_checkpoint);
-        let is_rolling_back = || {
-            coded_roles(slots).any(|role| role.instance.is_rolled_back) || compensation::is_pending(&stores.calls, env)
-        };
+        let is_rolling_back =
+            || coded_roles(slots).any(|role| role.instance.is_rolled_back) || compensation::is_pending(&stores.calls);
         if is_finished(slots, env, &stores.channels) && self.is_running() && !is_rolling_back() {
             let result = env.stop.is_none().then(|| std::mem::take(&mut stores.reporter.result));
-            if self.has_stragglers && env.rules.stragglers {
+            if self.has_stragglers {
                 stores.reporter.push(Record::Straggling);
             }
             stores.reporter.push_now(Record::Finish { result });
@@ -225,15 +224,6 @@ impl Residence {
             checkpointer.is_leaving = true;
         } else {
             self.release(Release::Moved);
-        }
-    }
-}
-
-pub(super) fn is_finished(slots: &[Slot], env: &Env, channels: &Channels) -> bool {
-    match env.stop {
-        Some(_) => coded_roles(slots).all(|role| role.lifecycle == Lifecycle::Finished),
-        None => {
-            slots.iter().all(|slot| slot.is_complete(env, channels) || external::is_outvoted(slot, slots, &env.network))
         }
     }
 }

@@ -116,7 +116,7 @@ pub(super) fn settle(
 /// Follows an instance that cannot advance. Notes the waits of a live one, and stops a replay that has waited too long for its own code.
 pub(super) fn watch(slot: &mut Slot, env: &Env, stores: &mut Stores) -> Result<(), Violation> {
     let Slot { track, role: Some(role), .. } = slot else { return Ok(()) };
-    if role.lifecycle != Lifecycle::Running || !env.rules.skipped_waits {
+    if role.lifecycle != Lifecycle::Running {
         return Ok(());
     }
     let (instance, Stores { reporter, calls, .. }) = (&mut role.instance, stores);

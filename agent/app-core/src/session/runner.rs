@@ -89,7 +89,7 @@ impl Runner<'_> {
             self.retract_stream();
             prompts::queue(self.track, self.instance, self.env);
             if self.track.recorded().is_some() && !std::mem::replace(&mut has_recalled, true) {
-                timers::recall(self.track, self.instance, self.env, &self.stores.calls);
+                timers::recall(self.track, self.instance, &self.stores.calls);
             }
             if self.env.stop.is_none() && self.track.recorded().is_none() && !self.instance.stop.is_sent() {
                 self.instance.stop = Arrival::Live;
@@ -281,12 +281,11 @@ impl Runner<'_> {
         // The return of a role that may run differently counts as a checkpoint, unless the result needs the blob store, where it would
         // not outlive that checkpoint.
         let state = if is_result { result } else { Payload::default() };
-        let may_diverge = self.track.policy == Policy::ReplayOrRollBack && self.env.rules.matching;
+        let may_diverge = self.track.policy == Policy::ReplayOrRollBack;
         let is_final = (self.track.is_nondeterministic() || may_diverge)
             && self.env.stop.is_none()
             && counts
-            && (!compensations
-                || (self.env.rules.stable_returns && doubts::can_adopt_compensations(self.track, &self.stores.calls)));
+            && (!compensations || doubts::can_adopt_compensations(self.track, &self.stores.calls));
         if is_final && state.size() <= limits::INLINE_BYTES {
             let progress = Progress { down: true, ..self.track.progress.clone() };
             if may_diverge {
@@ -319,7 +318,7 @@ impl Runner<'_> {
             self.instance.has_acted |= is_live;
             match self.track.recorded() {
                 Some(Event::Shown) => self.track.pass(None),
-                _ => self.stores.reporter.note_shown(self.track, self.env),
+                _ => self.stores.reporter.note_shown(self.track),
             }
         }
         match action {
@@ -373,7 +372,7 @@ impl Runner<'_> {
                 memos::accept((self.track, &mut self.instance.matcher), self.env, reporter, calls, *memo)?;
             }
             Some(Action::Note(mut note)) => {
-                signals::note_rejection(self.track, &note, self.env, &mut self.stores.reporter, &mut self.stores.calls);
+                signals::note_rejection(self.track, &note, &mut self.stores.reporter, &mut self.stores.calls);
                 if let Note::Expect { name, form, .. } = &*note {
                     self.stores.calls.note_form(name, form, self.env, &mut self.stores.reporter);
                 }
@@ -615,7 +614,7 @@ impl Runner<'_> {
         let is_new = |key: &str| self.stores.calls.call(self.track.role, key).is_none();
         let waiting = self.instance.steps.iter().find(|it| !it.is_readonly() && is_new(it.attempt.step()));
         if let Some(name) = waiting.map(|it| it.attempt.name.clone()) {
-            abandonment::name_preempted((self.track, self.instance), &name, self.env, &mut self.stores.reporter);
+            abandonment::name_preempted((self.track, self.instance), &name, &mut self.stores.reporter);
         }
         self.send_cancel();
         self.stores.reporter.record(self.track, Event::Cancelled);

@@ -77,8 +77,7 @@ impl Session {
             .map(|it| it.state)
             .or_else(|| result?.saved().cloned())
             .unwrap_or_default();
-        let rules = Rules::of(assignment.level);
-        let timeline = Recorder::new(rules, &spec);
+        let timeline = Recorder::new(&spec);
         let stores = Stores {
             reporter: Reporter::new(epoch, sequence, timeline, result),
             channels,
@@ -88,7 +87,8 @@ impl Session {
             permits: Permits::default(),
         };
         let env = Env {
-            rules: Rules { grants: rules.grants && spec.is_attached(), ..rules },
+            rules: Rules::of(assignment.level),
+            grants_attempts: spec.is_attached(),
             holds_key: assignment.holds_key,
             generation,
             revision: assignment.revision,
@@ -100,7 +100,7 @@ impl Session {
             deadline: assignment.deadline,
             stop: None,
             cuts_replay: false,
-            seeks_unrecorded: (restart.is_some() && rules.doubts).then(|| unrecorded::deadline(now)),
+            seeks_unrecorded: restart.is_some().then(|| unrecorded::deadline(now)),
             reshape: None,
             borders: Vec::new(),
         };

@@ -20,12 +20,12 @@ const UNREGISTERED_TIMEOUT_MS: u64 = 2_000;
 
 /// Whether the memo of edition 3 may still be on its way, so that `cancel` would apply the rules of an earlier edition.
 pub(super) fn awaits_edition(track: &Track, instance: &mut Instance, env: &Env, calls: &CallLog) -> bool {
-    if !env.rules.stops || instance.stop != Arrival::Live || instance.has_shown_edition {
+    if instance.stop != Arrival::Live || instance.has_shown_edition {
         return false;
     }
     match instance.registration {
         Registration::Pending => true,
-        Registration::Edition(rules) => rules.settles_calls && !calls.edition_rules(track.role, env).settles_calls,
+        Registration::Edition(rules) => rules.settles_calls && !calls.state.edition_rules(track.role).settles_calls,
         Registration::Absent => {
             env.now < *instance.edition_deadline.get_or_insert(EntryTime(env.now.0 + UNREGISTERED_TIMEOUT_MS))
         }
@@ -38,7 +38,7 @@ pub(super) fn applies(track: &Track, instance: &Instance, env: &Env, calls: &Cal
     env.stop.is_some()
         && instance.cancel == Cancel::NotSent
         && !instance.has_returned
-        && (instance.stop.is_sent() || (can_clean_up() && calls.edition_rules(track.role, env).settles_calls))
+        && (instance.stop.is_sent() || (can_clean_up() && calls.state.edition_rules(track.role).settles_calls))
 }
 
 /// Whether a live instance is where the stop has to reach it. One that is behind first returns to the calls that were open.

@@ -125,7 +125,7 @@ pub(super) fn give_up(
         Payload::json(format!(r#"{{"role":{role},"error":{error},"attempts":{failures},"message":{message}}}"#));
     // A replay runs no step after the branch, so one that has killed the process needs no hiding.
     let is_in_step = slot.role.as_ref().is_none_or(|it| it.instance.runs_a_step() || it.steps.has_open_attempts());
-    let is_fatal = has_crashed && env.rules.shared_recoveries && !is_in_step && !slot.track.is_nondeterministic();
+    let is_fatal = has_crashed && !is_in_step && !slot.track.is_nondeterministic();
     let fatal = Some(slot.track.last_answer_position())
         .filter(|from| is_fatal && lost_compensations(&slot.track, *from, &stores.calls).next().is_none());
     take(slot, env, stores, (branch, None, EntryTime::default()), payload, fatal)
@@ -200,7 +200,7 @@ fn take(
 
 /// Counts a deadline that takes the role back past its own round as a restart, or the earlier rounds might repeat forever.
 fn count_lost_rounds(role: &mut Role, track: &Track, env: &Env, stores: &mut Stores) {
-    if !stores.calls.edition_rules(track.role, env).counts_lost_rounds {
+    if !stores.calls.state.edition_rules(track.role).counts_lost_rounds {
         return;
     }
     let failures = role.count_failure(track, true, env.now);

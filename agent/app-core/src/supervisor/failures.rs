@@ -87,7 +87,6 @@ fn recover(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) ->
     let (name, is_running) = (network.role_name(id), env.stop.is_none());
     if role.compensation.is_some() {
         if let Failure::Process { cause, charged, .. } = &failure
-            && env.rules.bindings
             && (env.spec.is_attached() || !charged)
         {
             return interrupt_compensation(slot, env, &mut stores.reporter, cause, *charged);
@@ -162,7 +161,7 @@ fn recover(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) ->
         let reason = reason + &handling.unwrap_or_default();
         slot.role.iter_mut().for_each(|role| role.failures.is_violation = kind == RestartKind::Violation);
         record(slot, &mut stores.reporter, Vec::new());
-        if let Some(note) = dispute.filter(|_| env.rules.matching).map(ReplayNote::Dispute) {
+        if let Some(note) = dispute.map(ReplayNote::Dispute) {
             stores.calls.decide(Decision::Replay { role: id, note }, env, &mut stores.reporter);
         }
         if kind == RestartKind::Exception && retry.steps.is_empty() {
@@ -175,7 +174,7 @@ fn recover(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) ->
         if is_running && failures == 1 && failed_steps.iter().any(|step| !step.is_repeatable) {
             stores.reporter.log(id, "warning", STEP_NOT_REPEATED_HINT.to_owned(), env);
         }
-        if let Some(role) = slot.role.as_mut().filter(|_| env.rules.reruns && !failed_steps.is_empty()) {
+        if let Some(role) = slot.role.as_mut().filter(|_| !failed_steps.is_empty()) {
             role.steps.reruns.note(id, slot.track.events(), &retried);
             role.waited_at = Some(slot.track.end().saturating_sub(retried.len() as u64));
         }
@@ -212,7 +211,7 @@ fn note_branch(cause: &mut String, death: &mut Option<Death>, branch: &str) {
 /// Remembers that the role's last effects may be the cleanup of an exception, for the hint of a replay that differs.
 fn note_exception(Slot { track, .. }: &Slot, env: &Env, stores: &mut Stores) {
     let has_effects = stores.calls.state.calls_of(track.role).any(|(_, call)| call.is_effect());
-    if env.rules.repairs && has_effects && track.recorded().is_none() {
+    if has_effects && track.recorded().is_none() {
         let memo = Memo { value: String::new(), position: Some(track.end()) };
         let note = ReplayNote::Memo { key: format!("{RAISED_MEMO}{}", track.end()), memo };
         stores.calls.decide(Decision::Replay { role: track.role, note }, env, &mut stores.reporter);
@@ -259,7 +258,7 @@ pub(crate) fn cut_replay(slot: &mut Slot, env: &Env, stores: &mut Stores, violat
         track.pass(None);
         return true;
     }
-    for key in unreplayed.into_iter().filter(|_| env.rules.loss_reports) {
+    for key in unreplayed {
         calls.decide(Decision::Skip { role: track.role, key }, env, reporter);
     }
     reporter.record(track, Event::Cancelled);

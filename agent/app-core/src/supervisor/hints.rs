@@ -35,7 +35,7 @@ fn hint(retry: &Retry, slots: &[Slot], env: &Env, stores: &Stores) -> Option<Str
     let cause = role.as_ref().and_then(|it| it.restart.as_ref()).map_or("", |it| it.cause.as_str());
     let is_cause = |it: &&StepOutcome| !it.error.is_empty() && cause.ends_with(&it.error);
     let last = track.events().iter().rev().find_map(Event::outcome).filter(is_cause);
-    if let Some(step) = last.filter(|it| it.verdict == Verdict::Unknown && env.rules.repairs) {
+    if let Some(step) = last.filter(|it| it.verdict == Verdict::Unknown) {
         return Some(format!(
             "a resume only replays this error, unless new code can look up step `{}`; {UNKNOWN}",
             step.attempt.name
@@ -49,9 +49,9 @@ fn hint(retry: &Retry, slots: &[Slot], env: &Env, stores: &Stores) -> Option<Str
         stores.calls.call(track.role, it.attempt.step()).is_some_and(|call| call.is_unknown() && !call.is_idempotent())
     };
     let name = &failures.find(|it| retry.steps.contains(&it.order) && may_act_twice(it))?.attempt.name;
-    let repair = if env.rules.repairs { ". If it has, give it its result with `session repair --result`" } else { "" };
     Some(format!(
-        "step `{name}` may have taken effect, and a resume runs it again; check that first, or cancel the session{repair}"
+        "step `{name}` may have taken effect, and a resume runs it again; check that first, or cancel the session. If it has, \
+         give it its result with `session repair --result`"
     ))
 }
 
@@ -89,9 +89,8 @@ fn rewind_hint((role, failed): (RoleId, &Attempt), slots: &[Slot], env: &Env, st
     } else {
         ""
     };
-    let remedy = if env.rules.repairs { "run `session repair` for" } else { "rewind the session to" };
     Some(format!(
-        "other calls have followed this error, so a resume only replays it; to retry, {remedy} step {step}{precaution}"
+        "other calls have followed this error, so a resume only replays it; to retry, run `session repair` for step {step}{precaution}"
     ))
 }
 

@@ -21,5 +21,5 @@ pub(crate) use self::checkpoints::commits::MAX_IMMEDIATE_BYTES;
 pub(crate) use self::effects::compensation::Gate;
 pub(crate) use self::failures::Failure;
 pub(crate) use self::role::{Compensation, Duty, Lifecycle, NEVER, Role};
-pub(crate) use self::slot::{Slot, coded_roles};
+pub(crate) use self::slot::{Slot, coded_roles, is_finished};
 pub(crate) use self::stores::Stores;

@@ -16,9 +16,7 @@ use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, ReplayNote, Terms};
 use rekindle_statemachine::apps::rollback::plan::Bound;
 use rekindle_statemachine::apps::rollback::rewind::{Preview, Rewind};
-use rekindle_statemachine::apps::rollback::{
-    Change, Cut, Origin, Reason, Rollback, Timeline, Trace, repeat_signals, withdraw_answers,
-};
+use rekindle_statemachine::apps::rollback::{Change, Cut, Origin, Reason, Rollback, Timeline, Trace, cut_with_signals};
 use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::checkpoints::stable_line;
@@ -184,18 +182,23 @@ fn roll_back(
 ) -> Result<Vec<Cut>, String> {
     let trace = trace(slots, &env.network, &stores.channels);
     let mut rollback = Rollback { terms, ..plan(slots, env, &trace, bounds, (origin, cause))? };
-    if env.rules.recovery_tables && origin == Origin::Failure {
+    if origin == Origin::Failure {
         rollback.failed = bounds.iter().map(|bound| bound.role).collect();
     }
-    let links = trace.links(&rollback.cuts, env.rules.ordered_claims);
+    let is_cut_at = |bound: &Bound| rollback.cuts.iter().any(|cut| cut.role == bound.role && cut.to <= bound.position);
+    debug_assert!(
+        bounds.iter().all(|bound| bound.position >= slots[bound.role.index()].track.end() || is_cut_at(bound)),
+        "the line respects every bound"
+    );
+    let links = trace.links(&rollback.cuts, true);
     let execution = format!("{}.{}", env.generation, stores.calls.state.count + 1);
     let ended = losses::ended_roles(slots, &rollback.cuts, &stores.calls);
-    let terms = rollback.terms.clone().unwrap_or_default();
-    terms.filter_signals(&mut stores.inbox.signals);
     stores.calls.due_turns.clear();
     let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());
     for cut in &rollback.cuts {
         let journal = &slots[cut.role.index()].track;
+        debug_assert!(!removed.contains_key(&cut.role), "a rollback cuts each role once");
+        debug_assert!(cut.to <= cut.from && cut.from <= journal.end(), "a cut goes back from a recorded position");
         for change in stores.calls.state.release_callbacks(cut, journal.base().position, journal.events()) {
             stores.calls.change(change, &mut stores.reporter);
         }
@@ -206,25 +209,20 @@ fn roll_back(
         let never_ran = open.iter().filter(|(attempt, may_have_run)| attempt.number == 1 && !may_have_run);
         let is_doubted = |key: &str| stores.calls.call(cut.role, key).and_then(Call::doubted_attempt).is_some();
         let never_ran = never_ran.filter(|(attempt, _)| !is_doubted(attempt.step()));
-        let id = |key: &str| {
-            stores
-                .calls
-                .call(cut.role, key)
-                .filter(|_| env.rules.ledger)
-                .map_or_else(|| key.to_owned(), |call| call.id(key))
-        };
+        let id = |key: &str| stores.calls.call(cut.role, key).map_or_else(|| key.to_owned(), |call| call.id(key));
         unstarted.extend(never_ran.map(|(attempt, _)| Change::Forget { role: cut.role, key: id(attempt.step()) }));
         removed.insert(cut.role, (events, open.into_iter().map(|(attempt, _)| attempt).collect()));
     }
-    terms.filter_signals(&mut stores.inbox.signals);
     let mut applied = rollback.clone();
-    let cut_journal = |cut: &Cut| removed.remove(&cut.role).unwrap_or_default();
-    let mut withdrawn = Vec::new();
-    if env.rules.ledger {
-        withdrawn = stores.calls.rewrite().displace(&mut applied, &execution, (slots.len(), &links), cut_journal);
-    } else {
-        stores.calls.rewrite().cut(&mut applied, &execution, cut_journal);
-    }
+    let withdrawn = cut_with_signals(
+        stores.calls.rewrite(),
+        (&mut applied, &execution),
+        (slots.len(), &links),
+        &mut stores.inbox,
+        |inbox| &mut inbox.signals,
+        |_, cut| removed.remove(&cut.role).unwrap_or_default(),
+    );
+    debug_assert!(removed.is_empty(), "the ledger has seen every removed event");
     stores.reporter.push_now(Record::Rollback(Box::new(Change::Cut { rollback, execution })));
     stores.reporter.mark_cut();
     // These lines follow the cut, so that they are dropped if the state machine refuses it.
@@ -238,10 +236,9 @@ fn roll_back(
         );
     }
     losses::note_callbacks(&withdrawn, false, env, stores);
-    if env.rules.ledger && env.stop.is_some() {
+    if env.stop.is_some() {
         stores.calls.ended_roles.extend(&ended);
-        let stop = if env.rules.loss_reports { Decision::StopRoles(ended) } else { Decision::Stop };
-        stores.calls.decide(stop, env, &mut stores.reporter);
+        stores.calls.decide(Decision::StopRoles(ended), env, &mut stores.reporter);
     }
     for change in unstarted {
         stores.calls.change(change, &mut stores.reporter);
@@ -264,15 +261,13 @@ fn cut_role(
     }
     let removed = track.cut(cut.to);
     // The state machine drops the timer of a deadline that has fired.
-    if env.rules.ledger && removed.iter().any(|event| matches!(event, Event::Taken(_))) {
+    if removed.iter().any(|event| matches!(event, Event::Taken(_))) {
         *deadline = None;
     }
     if !Mutant::OrphanSurvives.is_injected() {
         stores.channels.take_back(cut.role, &cut.sent);
     }
     stores.checkpointer.schedule.cut(cut);
-    withdraw_answers(&mut stores.inbox.signals, cut);
-    repeat_signals(&mut stores.inbox.signals, cut, &removed, rollback.origin);
     stores.calls.requested.retain(|(its, _)| *its != cut.role);
     if rollback.origin.is_manual() {
         for outcome in removed.iter().filter_map(Event::outcome) {

@@ -1,5 +1,6 @@
 //! Everything that a session keeps for one role: its journal, its next checkpoint and, unless the role is external, the state of its code.
 
+use rekindle_protocol::network::{Network, Transition};
 use rekindle_statemachine::ids::EntryTime;
 
 use super::{Candidate, Lifecycle, Role};
@@ -68,6 +69,16 @@ impl Slot {
         false
     }
 
+    /// Whether the role is external and a quorum has been reached without it, so that its next message would be discarded.
+    pub(crate) fn is_outvoted(&self, slots: &[Slot], network: &Network) -> bool {
+        let track = &self.track;
+        let is_discarded = |it: Transition<'_>| {
+            let to = it.edge.action.peer;
+            slots[to.index()].track.progress.received.get(track.role) > track.progress.sent.get(to)
+        };
+        self.role.is_none() && track.answers(network).next().is_some() && track.answers(network).all(is_discarded)
+    }
+
     pub(crate) fn has_stopped(&self) -> bool {
         self.role.as_ref().is_some_and(|role| role.instance.has_stopped())
     }
@@ -76,4 +87,12 @@ impl Slot {
 /// The roles that run code.
 pub(crate) fn coded_roles(slots: &[Slot]) -> impl Iterator<Item = &Role> {
     slots.iter().filter_map(|slot| slot.role.as_ref())
+}
+
+/// Whether no role has anything left to do.
+pub(crate) fn is_finished(slots: &[Slot], env: &Env, channels: &Channels) -> bool {
+    match env.stop {
+        Some(_) => coded_roles(slots).all(|role| role.lifecycle == Lifecycle::Finished),
+        None => slots.iter().all(|slot| slot.is_complete(env, channels) || slot.is_outvoted(slots, &env.network)),
+    }
 }

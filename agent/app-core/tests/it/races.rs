@@ -14,7 +14,6 @@ use rekindle_statemachine::apps::flow::Flow;
 use rekindle_statemachine::apps::flow::permits::Limit;
 use rekindle_statemachine::apps::inbox::Delivery;
 use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::features::Level;
 use rekindle_testkit::seeds;
 use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 use serde_json::{Value, json};
@@ -129,13 +128,13 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, race: Race, level: Level) -> Self {
+    fn new(seed: u64, race: Race) -> Self {
         let protocol = "global protocol Inbox(role entity, role client) { bye() from entity to client; }";
         let mut spec = world::spec_of(protocol, &[], &["client"]);
         let concurrent = Some(if race == Race::CancelUnderLimit { 1 } else { 100 });
         spec.limits.insert("table".to_owned(), Limit { rate: None, concurrent });
         spec.max_concurrent_per_key = (race == Race::CancelUnderKey).then_some(1);
-        let mut cluster = Cluster::at(level);
+        let mut cluster = Cluster::new();
         cluster.deploy(spec).expect("a valid revision");
         let agent = Agent { engine: Engine::default().with_probes(), ..Agent::new(cluster.register("east", 1)) };
         let random = StdRng::seed_from_u64(seed);
@@ -215,8 +214,8 @@ impl World {
     }
 }
 
-fn run(seed: u64, race: Race, level: Level) -> Result<(), String> {
-    let mut world = World::new(seed, race, level);
+fn run(seed: u64, race: Race) -> Result<(), String> {
+    let mut world = World::new(seed, race);
     for _ in 0..MAX_STEPS {
         world.step();
         if world.agent.workers.0.values().map(|process| process.threads.len()).sum::<usize>() > 1 {
@@ -229,29 +228,28 @@ fn run(seed: u64, race: Race, level: Level) -> Result<(), String> {
     Err("the sessions did not finish".to_owned())
 }
 
-fn check(race: Race, fault: &str) {
+fn check(race: Race) {
     for seed in seeds(3, 30) {
-        run(seed, race, Level::HIGHEST).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        run(seed, race).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
-    assert!((0..8).any(|seed| run(seed, race, Level(6)).is_err_and(|error| error.contains(fault))));
 }
 
 #[test]
 fn a_start_or_signal_that_misses_its_session_reaches_the_next_one() {
-    check(Race::Return { reuses_id: true }, "handled 0 times");
+    check(Race::Return { reuses_id: true });
 }
 
 #[test]
 fn without_reuse_it_is_refused() {
-    check(Race::Return { reuses_id: false }, "handled 0 times");
+    check(Race::Return { reuses_id: false });
 }
 
 #[test]
 fn a_cancelled_step_holds_its_key() {
-    check(Race::CancelUnderKey, "two steps");
+    check(Race::CancelUnderKey);
 }
 
 #[test]
 fn a_cancelled_step_holds_its_permit() {
-    check(Race::CancelUnderLimit, "two steps");
+    check(Race::CancelUnderLimit);
 }

@@ -245,15 +245,6 @@ fn a_step_runs_if_its_role_returns_to_the_receive_after_it_has_called_itself_idl
 }
 
 #[test]
-fn a_receive_may_be_skipped_below_level_11() {
-    let mut session = Session::at(Level(10));
-    session.reach_receive();
-    session.crash();
-    session.stray();
-    assert_eq!(session.agent.workers.runs, 2);
-}
-
-#[test]
 fn a_slow_replay_gets_a_warning_and_stops_in_the_end() {
     let mut session = Session::start();
     session.reach_receive();

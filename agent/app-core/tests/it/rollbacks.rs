@@ -32,7 +32,6 @@ use crate::world::{self, Cluster, spec_of};
 const SESSION: &str = "job";
 const FAULTY_STEPS: usize = 2_500;
 const STEPS: usize = 40_000;
-const BEFORE_LEDGER: Level = Level(6);
 
 const PIPELINE: &str = "global protocol Pipeline(role source, role filter, role sink) {
   rec Next {
@@ -160,7 +159,7 @@ impl World {
     fn at(level: Level, seed: u64, spec: RevisionSpec) -> Self {
         let mut cluster = Cluster::at(level);
         // Computing the rows by state takes longer than a run, so most seeds use the coarse table.
-        let has_table = level == Level::HIGHEST && seed.is_multiple_of(4);
+        let has_table = seed.is_multiple_of(4);
         cluster
             .deploy(if has_table { spec.clone().with_recovery_tables() } else { spec.clone() })
             .expect("a valid revision");
@@ -176,9 +175,9 @@ impl World {
         World { random, spec, cluster, agents, outside, searches: 0, awaits_upgrade: false, sites }
     }
 
-    /// A world in which at least one role is nondeterministic. Of five seeds, one stays at feature level 6 and one begins there.
+    /// A world in which at least one role is nondeterministic. Of five seeds, one stays at the previous feature level and one begins there.
     fn mixed(seed: u64, specs: &[RevisionSpec]) -> Self {
-        let level = if seed % 5 < 3 { Level::HIGHEST } else { BEFORE_LEDGER };
+        let level = if seed % 5 < 3 { Level::HIGHEST } else { Level::LOWEST_SERVED };
         World { awaits_upgrade: seed % 5 == 4, ..World::mixed_at(level, seed, specs) }
     }
 
@@ -367,7 +366,7 @@ fn no_orphan_survives_no_output_is_retracted_and_no_compensation_is_lost() {
 fn an_inherited_instance_does_not_continue_before_its_roles_compensation() {
     let specs = specs();
     for seed in [2_510, 6_524, 9_476, 11_066] {
-        World::mixed_at(BEFORE_LEDGER, seed, &specs)
+        World::mixed_at(Level::LOWEST_SERVED, seed, &specs)
             .run(Faults::All)
             .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }

@@ -72,7 +72,7 @@ pub enum FromWorker {
         /// Describes a result that is not JSON, for the timeline.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         preview: Option<String>,
-        /// From feature level 8 on, it takes precedence over an `outcome` other than `ok`.
+        /// It takes precedence over an `outcome` other than `ok`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         failure: Option<Miss>,
         /// A reversible step that is idempotent or has a lookup has succeeded without reading its idempotency key.
@@ -318,7 +318,7 @@ pub enum FromWorker {
     Log {
         level: String,
         text: String,
-        /// The form that [`FromWorker::Undone`] has below feature level 7. Agents forward it unchanged, for those of that release.
+        /// The form of [`FromWorker::Undone`] in the stored bundles of release 0.3.0.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         undone: Option<String>,
     },
@@ -452,7 +452,7 @@ pub struct CallInfo {
     /// The role uses sets whose order differs between processes, so a replay must repeat the recorded `digest`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hashed: bool,
-    /// A digest of the attributes that `request` omits as a client's bookkeeping. From feature level 8 on.
+    /// A digest of the attributes that `request` omits as a client's bookkeeping.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hidden: Option<String>,
     /// Like `request`, for a step whose signature is incomplete. It only decides whether the step retries one in doubt.

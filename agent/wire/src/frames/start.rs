@@ -28,7 +28,7 @@ impl FamilyInfo {
     }
 }
 
-/// What an instance needs to know of its session's ledger.
+/// What an instance needs to know of its session's ledger. The permissions are always granted: the SDKs in stored bundles ask for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent keys of a frame")]
@@ -49,19 +49,18 @@ pub struct LedgerInfo {
     pub fork: Option<ForkInfo>,
     #[serde(skip_serializing_if = "is_default")]
     pub uuids: UuidInfo,
-    /// Set from feature level 8 on.
     #[serde(skip_serializing_if = "is_default")]
     pub matching: Option<MatchingInfo>,
     /// Identifies the session in `late`, which the instance may send only if this is set.
     #[serde(skip_serializing_if = "is_default")]
     pub reference: Option<u64>,
-    /// Whether the role may enter edition 3, and send `abandon`, `rejoin` and `omitted`. Set from feature level 9 on.
+    /// Whether the role may enter edition 3, and send `abandon`, `rejoin` and `omitted`.
     #[serde(skip_serializing_if = "is_default")]
     pub stops: bool,
-    /// Whether a `callback` may have a `link`. Set from feature level 10 on.
+    /// Whether a `callback` may have a `link`.
     #[serde(skip_serializing_if = "is_default")]
     pub links: bool,
-    /// Whether a step may have a `post`. Set from feature level 10 on.
+    /// Whether a step may have a `post`.
     #[serde(skip_serializing_if = "is_default")]
     pub posts: bool,
     /// Likewise for `heartbeat`.
@@ -70,10 +69,10 @@ pub struct LedgerInfo {
     /// Likewise for `unreceived`.
     #[serde(skip_serializing_if = "is_default")]
     pub unreceived: bool,
-    /// That of the session. Set from feature level 11 on.
+    /// That of the session.
     #[serde(skip_serializing_if = "is_default")]
     pub priority: Option<i32>,
-    /// The time until the session or an ancestor times out. Set from feature level 11 on.
+    /// The time until the session or an ancestor times out.
     #[serde(skip_serializing_if = "is_default")]
     pub remaining_ms: Option<u64>,
     /// The number of `elapsed` frames in the replay. The instance may send `elapse` and `stalled` only if this is set.

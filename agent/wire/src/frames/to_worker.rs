@@ -67,7 +67,6 @@ pub enum ToWorker {
         signals: bool,
         #[serde(default, skip_serializing_if = "is_default")]
         public_url: String,
-        /// Set from feature level 7 on.
         #[serde(default, skip_serializing_if = "is_default")]
         ledger: Option<Box<LedgerInfo>>,
     },

@@ -36,7 +36,7 @@ pub(crate) fn run(args: &Deploy, global: &Global, output: &Output) -> Result<Exi
             let checked = with_bundle(&app, async |request| check(&client, request).await).await?;
             return report_check(&checked, args.strict, output);
         }
-        let deployed = with_bundle(&app, async |request| upload(&client, request, global).await).await?;
+        let deployed = with_bundle(&app, async |request| upload(&client, request).await).await?;
         let value = json!({"app": deployed.app, "revision": deployed.revision, "created": deployed.created});
         output.value(&value, |_| text::deployed(&deployed))?;
         Ok(ExitCode::SUCCESS)
@@ -85,10 +85,10 @@ fn pack(app: &AppFile, limit: usize) -> Result<v1::DeployRequest> {
     app.bundled(limit)
 }
 
-async fn upload(client: &Client, request: v1::DeployRequest, global: &Global) -> Result<v1::DeployReply> {
+async fn upload(client: &Client, request: v1::DeployRequest) -> Result<v1::DeployReply> {
     let mebibytes = request.bundle.len() >> 20;
     let _progress = (mebibytes > 0).then(|| report_progress(format!("uploading {mebibytes} MiB")));
-    app_file::deploy(client, request, global.timeout).await
+    app_file::deploy(client, request).await
 }
 
 fn lacks_store(error: &anyhow::Error) -> bool {

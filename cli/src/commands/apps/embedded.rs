@@ -51,9 +51,9 @@ pub(super) fn public_url(web: &TcpListener) -> Result<String> {
     Ok(format!("http://{}", web.local_addr()?))
 }
 
-/// Deploys once the agent is attached and the cluster has the feature level for it.
+/// Deploys, and waits until the agent is attached.
 pub(super) async fn deploy(site: &LocalSite, global: &Global, request: v1::DeployRequest) -> Result<v1::DeployReply> {
-    let deployed = app_file::deploy(&client(site, global)?, request, EMBEDDED_TIMEOUT).await?;
+    let deployed = app_file::deploy(&client(site, global)?, request).await?;
     // If the agent takes longer to attach, sessions are queued and report that as the reason.
     let _ = tokio::time::timeout(global.timeout, site.attached()).await;
     Ok(deployed)

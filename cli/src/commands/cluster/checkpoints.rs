@@ -17,7 +17,6 @@ use rekindle_agent::{BlobError, BlobOwner, BlobStore};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_net::encryption::{self, FileReader};
 use rekindle_node::backup::{CHECKPOINTS, Contents, Restored, StoredBlob};
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{Generation, SessionId};
 
 /// How often to renew the hold that suspends deletion in a store. Much shorter than a hold's lifetime.
@@ -194,9 +193,6 @@ pub(super) async fn restore(path: &Path, included: &[&Included<'_>], new: &Resto
             }
             StoredBlob::Value(reference) => {
                 store.put_value(&decode_identity(identity), reference, file).await?;
-                if !new.from.level.has(Feature::InheritedValues) {
-                    store.put_original(reference, reader.clone()).await?;
-                }
             }
         }
     }

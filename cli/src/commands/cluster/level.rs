@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use rekindle_console::terminal::output::Output;
-use rekindle_console::views::cluster::known_level;
 use rekindle_proto::v1;
 use serde::Serialize;
 
@@ -24,7 +23,7 @@ pub(super) fn run(raise: bool, global: &Global, output: &Output) -> Result<()> {
             return Ok(Level { level: client.raise_level().await?, waits_for: Vec::new() });
         }
         let status = client.get_status(v1::GetStatusRequest::default()).await?;
-        Ok(Level { level: known_level(status.level), waits_for: status.level_waits_for })
+        Ok(Level { level: status.level, waits_for: status.level_waits_for })
     })?;
     output.value(&level, |Level { level, waits_for }| {
         let reasons: String = waits_for.iter().map(|reason| format!("  {reason}\n")).collect();

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use rekindle_console::terminal::output::{Output, tabulate};
 use rekindle_net::secret::Token;
 use rekindle_proto::convert::closed::{EnumError, WireEnum};
@@ -73,7 +73,7 @@ fn create(name: &str, file: &Path, access: &access::Access, global: &Global, out
         right: right.to_wire(),
         sessions: sessions.to_owned(),
         apps: apps.to_owned(),
-        worker: worker.clone(),
+        worker,
         hides_values,
         expires_at_ms,
         ..Default::default()
@@ -85,23 +85,6 @@ fn create(name: &str, file: &Path, access: &access::Access, global: &Global, out
             fs::remove_file(file)?;
         }
         return Err(error.into());
-    }
-    // A leader of an earlier release ignores these limits.
-    let is_restricted = hides_values || expires_at_ms > 0;
-    let lacks_limit = |token: &v1::Token| {
-        let has_same_scope = token.apps == apps && token.worker == worker;
-        token.name == name
-            && !(has_same_scope && token.hides_values == hides_values && token.expires_at_ms == expires_at_ms)
-    };
-    if (is_restricted || !apps.is_empty())
-        && block_on(async { Ok(client(global)?.list_tokens().await?) })?.iter().any(lacks_limit)
-    {
-        fs::remove_file(file)?;
-        let request = v1::RevokeTokenRequest { name: name.to_owned(), ..Default::default() };
-        block_on(async { Ok(client(global)?.revoke_token(request).await?) })?;
-        let flag = worker.map_or("--apps", |scope| if scope.only_serves { "--serve" } else { "--worker" });
-        let flag = if is_restricted { "--no-values and --expires-in" } else { flag };
-        bail!("the cluster's release does not support {flag}\nhint: upgrade its nodes first");
     }
     let made =
         Created { token: name, token_file: file, right: right.word(), sessions, apps, only_serves: access.only_serves };

@@ -68,7 +68,7 @@ fn a_worker_receives_its_deadline() {
     site.wait_for_agents();
     let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis();
     let before = now_ms();
-    site.start_session(&["--session", "s", "--within", "10m"]);
+    site.start_session(&["--session", "s", "--deadline", "10m"]);
     let after = now_ms();
     wait_for("the end", || site.session().is_some_and(|session| session["phase"] == "completed"));
     let start: Value = serde_json::from_str(&fs::read_to_string(site.path("start")).expect("a line")).expect("JSON");

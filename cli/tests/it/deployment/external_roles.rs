@@ -38,7 +38,7 @@ fn a_persons_answers_are_delivered_once_despite_failures() {
     let mut agents = [site.agent("east"), site.agent("west")];
     site.run();
     let say = |words: &[&str]| {
-        let mut command = site.client(&["session", "say", "s", "--role", "editor"]);
+        let mut command = site.client(&["session", "signal", "s", "--role", "editor"]);
         finish(command.args(words))
     };
     let must_say = |words: &[&str]| {
@@ -124,7 +124,7 @@ fn an_answer_applies_only_to_the_question_that_was_seen() {
         assert!(run(&["session", "restart", "s", "--role", "writer"]).status.success());
     };
     let say = |after: &str, label: &str| {
-        run(&["session", "say", "s", "--role", "editor", "--after", after, label]).status.code()
+        run(&["session", "signal", "s", "--role", "editor", "--after", after, label]).status.code()
     };
     let heard = || fs::read_to_string(site.path("heard")).unwrap_or_default();
 

@@ -234,7 +234,7 @@ impl Manager {
         let number = order["number"].as_u64().expect("orders have numbers");
         let decision = if number.is_multiple_of(3) { "reject" } else { "approve" };
         writeln!(self.notes, "{}", json!({"number": number, "decision": decision})).expect("writable");
-        let said = self.ask(&["say", &self.session, "--role", "manager", "--after", &sent.to_string(), decision]);
+        let said = self.ask(&["signal", &self.session, "--role", "manager", "--after", &sent.to_string(), decision]);
         self.answers += usize::from(said.status.success());
     }
 

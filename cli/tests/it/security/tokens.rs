@@ -93,7 +93,7 @@ fn unauthenticated_commands_have_no_effect() {
     let digits = digits.trim().strip_prefix("guest.").expect("its name");
     refused(&site.with("--token-file", "guest", &start), "it needs `operate`");
     assert!(site.with("--token-file", "guest", &["session", "list"]).status.success());
-    site.create("ops", &["--right", "operate", "--sessions", "s"]);
+    site.create("ops", &["--permission", "operate", "--sessions", "s"]);
     let started = site.with("--token-file", "ops", &start);
     assert!(started.status.success(), "{}", said(&started));
 

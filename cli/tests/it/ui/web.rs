@@ -84,7 +84,7 @@ fn the_web_ui_allows_what_a_token_permits() {
     let port = reserve_port();
     let site = Site::start_with(&["--web", &format!("127.0.0.1:{port}")]);
     site.create("guest", &[]);
-    site.create("ops", &["--right", "operate"]);
+    site.create("ops", &["--permission", "operate"]);
     let token = |name: &str| fs::read_to_string(site.path(name)).expect("written").trim().to_owned();
     fs::write(site.path("shown.toml"), DEPLOYMENT).expect("written");
     let started = site.with("--secret-file", "secret", &["session", "start", "shown.toml", "--session", "s"]);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use rekindle_files::format_size;
@@ -11,7 +10,7 @@ use rekindle_launch::{WORKING_DIRECTORY_FILE, dotenv};
 use rekindle_proto::v1;
 use rekindle_protocol::Releases;
 use rekindle_protocol::program::{Program, load};
-use rekindle_rpc::{Client, ClientError};
+use rekindle_rpc::Client;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -23,8 +22,6 @@ use crate::deployment::as_app;
 use crate::protocols::{self, InvalidProtocol};
 use crate::terminal::output::shown;
 use crate::terminal::stderr_log::say;
-
-const LEVEL_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Whether a file is an app rather than a deployment file.
 pub fn is_app_file(file: &Path) -> bool {
@@ -282,21 +279,11 @@ fn unset(variables: impl IntoIterator<Item = (String, String)>) -> Variables {
     variables.into_iter().filter(|(name, _)| std::env::var_os(name).is_none()).collect()
 }
 
-/// Deploys a revision. A new cluster takes a moment to reach the feature level of apps; `level_timeout` bounds the wait for it.
-pub async fn deploy(client: &Client, request: v1::DeployRequest, level_timeout: Duration) -> Result<v1::DeployReply> {
-    let started = Instant::now();
-    loop {
-        match client.deploy(request.clone()).await {
-            Err(ClientError::Refused { reason, .. }) if reason == "LEVEL" && started.elapsed() < level_timeout => {
-                tokio::time::sleep(LEVEL_RETRY_INTERVAL).await;
-            }
-            reply => {
-                let reply = reply?;
-                for warning in &reply.warnings {
-                    say(&format!("warning: {warning}"));
-                }
-                return Ok(reply);
-            }
-        }
+/// Deploys a revision, and prints the cluster's warnings.
+pub async fn deploy(client: &Client, request: v1::DeployRequest) -> Result<v1::DeployReply> {
+    let reply = client.deploy(request).await?;
+    for warning in &reply.warnings {
+        say(&format!("warning: {warning}"));
     }
+    Ok(reply)
 }

@@ -96,7 +96,7 @@ async fn say<'a>(socket: &str, question: &SignalRequest, edges: &'a [Edge], role
     }
 }
 
-/// The number of the role's current question, which `session say --after` takes.
+/// The number of the role's current question, which `session signal --after` takes.
 async fn number(socket: &str, question: &SignalRequest) -> u64 {
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {

@@ -86,7 +86,7 @@ impl TryFrom<v1::Status> for NodeSelfReport {
             snapshot_index: status.snapshot_index,
             up_ms: status.up_ms,
             version: status.version,
-            highest_level: known_level(status.highest_level),
+            highest_level: status.highest_level,
             key_fingerprint: status.key_fingerprint,
         })
     }
@@ -165,14 +165,9 @@ impl Status {
             cluster: status.cluster,
             right: Permission::from_wire(status.right).ok().map(WireEnum::word),
             sessions: status.sessions,
-            level: known_level(status.level),
+            level: status.level,
             level_waits_for: status.level_waits_for,
             verdict,
         })
     }
-}
-
-/// A release that predates levels reports 0, which means level 1.
-pub fn known_level(level: u32) -> u32 {
-    level.max(1)
 }

@@ -54,8 +54,7 @@ pub(super) async fn check(
     let nonce = u64::from_le_bytes(new_request_id().0.last_chunk().copied().unwrap_or_default());
     let request = v1::CandidateRequest { revision: Some(revision), roles, nonce };
     let registered = match client.register_candidate(request.clone()).await {
-        Err(error) if error.is_unimplemented() => return Ok(Err("the cluster's release is too old".to_owned())),
-        Err(ClientError::Refused { reason, message, .. }) if reason == "LEVEL" || reason == "FORBIDDEN" => {
+        Err(ClientError::Refused { reason, message, .. }) if reason == "FORBIDDEN" => {
             return Ok(Err(message));
         }
         registered => registered?,

@@ -5,11 +5,11 @@ use std::io::{self, Read, Write};
 
 use bytes::{Bytes, BytesMut};
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
+use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::faults::{Fault, Kind};
 use super::messages::{Directive, Request};
-use crate::simulated::Outbox;
 
 const READ_BYTES: usize = 1 << 20;
 
@@ -18,7 +18,7 @@ pub(super) struct Link {
     output: Box<dyn Write>,
     chunk: Vec<u8>,
     received: BytesMut,
-    unsent: Outbox,
+    unsent: BytesMut,
 }
 
 pub(super) enum Incoming {
@@ -29,11 +29,16 @@ pub(super) enum Incoming {
 impl Link {
     pub(super) fn new(input: impl Read + 'static, output: impl Write + 'static) -> Self {
         let (input, output) = (Box::new(input), Box::new(output));
-        Link { input, output, chunk: vec![0; READ_BYTES], received: BytesMut::new(), unsent: Outbox::default() }
+        Link { input, output, chunk: vec![0; READ_BYTES], received: BytesMut::new(), unsent: BytesMut::new() }
+    }
+
+    fn queue(&mut self, frame: &Frame<impl Serialize>) {
+        frame.write_head(&mut self.unsent);
+        self.unsent.extend_from_slice(&frame.body);
     }
 
     pub(super) fn send(&mut self, frame: &Frame<ToWorker>) {
-        self.unsent.push(frame);
+        self.queue(frame);
     }
 
     pub(super) fn direct(&mut self, directive: &Directive<'_>) {
@@ -41,7 +46,7 @@ impl Link {
     }
 
     pub(super) fn direct_with(&mut self, directive: &Directive<'_>, body: Bytes) {
-        self.unsent.push(&Frame { instance: InstanceId(0), header: directive, body });
+        self.queue(&Frame { instance: InstanceId(0), header: directive, body });
     }
 
     /// Writes the queued frames, and waits for the test's next one.
@@ -69,7 +74,7 @@ impl Link {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.output.write_all(&self.unsent.take())?;
+        self.output.write_all(&self.unsent.split())?;
         self.output.flush()
     }
 }

@@ -601,7 +601,7 @@ impl Observer for Recorder<'_> {
     fn value(&mut self, notice: &Notice<'_>, value: &Payload) {
         match *notice {
             Notice::Launched { instance, app } => self.outcome.players.launch(InstanceId(instance), app),
-            Notice::Recovered { cause, .. } if self.fault.is_none() && !self.outcome.players.may_roll_back() => {
+            Notice::Recovered { cause } if self.fault.is_none() && !self.outcome.players.may_roll_back() => {
                 self.fault = Fault::violation(cause);
             }
             Notice::Paused { session, reason } if self.fault.is_none() => {

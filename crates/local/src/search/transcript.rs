@@ -34,7 +34,7 @@ impl Transcript {
             Notice::Sent { session, from, to, label } if session == own => {
                 self.messages.push([from, to, label].map(str::to_owned));
             }
-            Notice::Output { session, role, .. } => {
+            Notice::Output { session, role } => {
                 self.outputs.entry(plan.name_of(session, role)).or_default().push(value.clone());
             }
             Notice::Retracted { session, role, outputs: count } => {
@@ -42,16 +42,16 @@ impl Transcript {
                     outputs.truncate(outputs.len().saturating_sub(count));
                 }
             }
-            Notice::Stream { session, role, .. } => {
+            Notice::Stream { session, role } => {
                 self.others.push((ValueKind::Stream, plan.name_of(session, role), value.clone()));
             }
-            Notice::Published { session, .. } if session == own => {
+            Notice::Published { session } if session == own => {
                 self.others.push((ValueKind::Published, String::new(), value.clone()));
             }
-            Notice::Replied { session, .. } if session == own => {
+            Notice::Replied { session } if session == own => {
                 self.others.push((ValueKind::Reply, String::new(), value.clone()));
             }
-            Notice::Finished { status, ref orphaned, labels, reason, .. } => {
+            Notice::Finished { status, ref orphaned, labels, reason } => {
                 self.is_finished = true;
                 self.result = value.clone();
                 (self.status, self.reason) = (status.name(), reason.to_owned());

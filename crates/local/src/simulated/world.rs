@@ -229,13 +229,7 @@ impl World {
             let (status, result) = (summary.status, details.result.unwrap_or_default());
             let orphaned = details.orphaned.iter().map(|step| step.name.as_str()).collect();
             out.value(
-                &Notice::Finished {
-                    status,
-                    orphaned,
-                    labels: &summary.labels,
-                    reason: &summary.reason,
-                    content_type: &result.content_type,
-                },
+                &Notice::Finished { status, orphaned, labels: &summary.labels, reason: &summary.reason },
                 &result,
             );
         }
@@ -300,8 +294,7 @@ impl World {
             }
             Effect::SendToLeader(ToLeader::Stream(generation, event)) => {
                 if let Some((session, value)) = self.machine.apps().session(generation).zip(event.payload) {
-                    let (session, role, content_type) = (&session.id.0, &event.role, &value.content_type);
-                    out.value(&Notice::Stream { session, role, content_type }, &value);
+                    out.value(&Notice::Stream { session: &session.id.0, role: &event.role }, &value);
                 }
             }
             Effect::SendToLeader(_)
@@ -330,21 +323,13 @@ impl World {
                     let (from, to, label) = (name(message.from), name(*to), &message.message.label);
                     out.notice(&Notice::Sent { session, from, to, label });
                 }
-                Record::Output { role, payload } => {
-                    let (role, content_type) = (name(*role), &payload.content_type);
-                    out.value(&Notice::Output { session, role, content_type }, payload);
-                }
+                Record::Output { role, payload } => out.value(&Notice::Output { session, role: name(*role) }, payload),
                 Record::Note { note, .. } => match &**note {
-                    Note::Publish(value) => {
-                        out.value(&Notice::Published { session, content_type: &value.content_type }, value);
-                    }
-                    Note::Reply { reply: Ok(value), .. } => {
-                        out.value(&Notice::Replied { session, content_type: &value.content_type }, value);
-                    }
-                    Note::Label { key, value } => out.notice(&Notice::Labelled { session, key, value }),
+                    Note::Publish(value) => out.value(&Notice::Published { session }, value),
+                    Note::Reply { reply: Ok(value), .. } => out.value(&Notice::Replied { session }, value),
                     _ => {}
                 },
-                Record::Recovery(recovery) => out.notice(&Notice::Recovered { session, cause: &recovery.cause }),
+                Record::Recovery(recovery) => out.notice(&Notice::Recovered { cause: &recovery.cause }),
                 Record::Release(Release::Paused { reason, .. }) => out.notice(&Notice::Paused { session, reason }),
                 _ => {}
             }

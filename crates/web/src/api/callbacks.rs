@@ -15,7 +15,6 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use rekindle_proto::v1;
-use rekindle_rpc::ClientError;
 use rekindle_statemachine::apps::expectations::DELIVERY;
 use rekindle_statemachine::apps::payload::JSON;
 use serde_json::value::RawValue;
@@ -78,8 +77,6 @@ fn form_of(info: &v1::AppCallbackInfo) -> Value {
 
 async fn inspect(site: &Site, id: &str, token: &str) -> Result<v1::AppCallbackInfo, ApiError> {
     match site.callbacks.inspect_app_callback(id, token).await {
-        // The leader has an earlier release, and so there are only plain callbacks.
-        Err(ClientError::Refused { code: tonic::Code::Unimplemented, .. }) => Ok(v1::AppCallbackInfo::default()),
         Ok(info) if !info.used && !info.awaited && links::answers(&form_of(&info)).is_some() => {
             Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", "the question has not been asked yet"))
         }

@@ -8,7 +8,6 @@ use rekindle_statemachine::apps::directive::{Assignment, Notices, ToAgent, reloc
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::SessionHead;
 use rekindle_statemachine::apps::{Apps, SessionRef};
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
 /// The assignments and revisions that an agent has been sent on one stream.
@@ -92,8 +91,8 @@ impl Directives {
             Draft::Complete(directive) => directive,
             Draft::Assign(session, deadline) => {
                 let mut assignment = Box::new(Assignment::from(&*session));
-                assignment.deadline = deadline.filter(|_| assignment.level.has(Feature::Deadlines));
-                if assignment.public_url.is_empty() && assignment.level.has(Feature::Extensions) {
+                assignment.deadline = deadline;
+                if assignment.public_url.is_empty() {
                     assignment.public_url.clone_from(&self.public_url);
                 }
                 ToAgent::Assign(assignment)

@@ -13,7 +13,6 @@ use rekindle_proto::values::ToStore;
 use rekindle_statemachine::apps::blobs::{Name, Reference};
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Generation;
 use tokio::time::sleep;
 
@@ -83,7 +82,7 @@ impl Pass<'_> {
             if reference.cluster == self.identity || self.copied.contains(&reference.name) {
                 continue;
             }
-            let links = values::links_with(self.cluster, Feature::InheritedValues).await?;
+            let links = values::links(self.cluster).await?;
             let inherit = |request| ToStore::Inherit { request, reference: reference.clone() };
             values::transfer(self.cluster, &links, inherit, &Bytes::new()).await?;
             self.copied.insert(reference.name);

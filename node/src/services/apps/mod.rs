@@ -104,8 +104,7 @@ impl AppsService {
             _ => {}
         }
         // The commands that only prepare a change have no request id.
-        let is_recorded = request.is_some() && self.cluster.replica.state().level().has(Feature::Operations);
-        let command = match caller.operation().filter(|_| is_recorded) {
+        let command = match caller.operation().filter(|_| request.is_some()) {
             Some(operation) => AppCommand::Operate(Box::new(operation.clone()), Box::new(command)),
             None => command,
         };
@@ -129,7 +128,7 @@ impl v1::applications_server::Applications for AppsService {
         self.cluster.consensus.leading()?;
         let schemas = request.schemas.clone();
         let mut spec = manifest::revision(&self.cluster, &caller, request, Coverage::Whole).await?;
-        interface::attach(&self.cluster, &mut spec, schemas)?;
+        interface::attach(&mut spec, schemas)?;
         let app = spec.app.clone();
         let warnings = spec.schedules.iter().filter_map(schedules::warning).collect();
         // Validate before proposing: a rejected entry stays in the log, and an invalid environment may contain a secret's value.
@@ -240,9 +239,7 @@ impl v1::applications_server::Applications for AppsService {
                 .ok()
                 .and_then(|(_, spec)| Placement::new(&state, hosts).choose(&id, spec, &binding))
         };
-        // During a rolling upgrade, drop a trace context that the cluster cannot store rather than reject the start.
-        let trace = TraceContext::parse(&request.traceparent, &request.tracestate)
-            .filter(|_| self.cluster.replica.state().level().has(Feature::Extensions));
+        let trace = TraceContext::parse(&request.traceparent, &request.tracestate);
         let flow = Flow { key: request.key, priority: request.priority };
         let debounce = match request.debounce_ms {
             0 => None,
@@ -265,7 +262,7 @@ impl v1::applications_server::Applications for AppsService {
             debounce,
             apps: caller.access()?.apps,
             pin: binding.pin,
-            sessions: session_prefix(&self.cluster, &caller)?,
+            sessions: caller.access()?.sessions,
         };
         if let Some(reply) = erasure::intercept_upload(&self.cluster, &start, &input).await? {
             return Ok(Response::new(started(reply)));
@@ -443,7 +440,7 @@ impl v1::applications_server::Applications for AppsService {
         caller.check_app_access(&request.app)?;
         caller.refuse_worker("start a session from a snapshot")?;
         self.cluster.check_capacity(&request.id)?;
-        let prefixes = (caller.access()?.apps, session_prefix(&self.cluster, &caller)?);
+        let prefixes = (caller.access()?.apps, caller.access()?.sessions);
         let commit = |mut restore: Restore| {
             (restore.saved.apps, restore.saved.sessions) = prefixes;
             self.commit(&caller, None, AppCommand::Restore(Box::new(restore)))

@@ -9,7 +9,6 @@ use rekindle_statemachine::apps::offloading::lost_record;
 use rekindle_statemachine::apps::revision::Revision;
 use rekindle_statemachine::apps::{Apps, SessionRef};
 use rekindle_statemachine::command::Command;
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation, SessionId};
 use tokio::time::{Instant, sleep};
 
@@ -70,8 +69,7 @@ pub(super) async fn run(cluster: &ClusterService) {
         applied.mark_unchanged();
         let (apps, is_short) = {
             let state = cluster.replica.state();
-            let has_work =
-                state.level().has(Feature::Offloading) && state.apps().unfinished() > state.apps().offloaded();
+            let has_work = state.apps().unfinished() > state.apps().offloaded();
             let is_short = state.app_index().bytes() >= cluster.capacity.unfinished_limit_bytes() / SHORTAGE_DIVISOR;
             (has_work.then(|| state.apps().clone()), is_short)
         };

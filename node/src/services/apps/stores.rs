@@ -14,7 +14,6 @@ use rekindle_statemachine::apps::blobs::{Name, UsedStore};
 use rekindle_statemachine::apps::command::AppCommand;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::command::Command;
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::StoreId;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -65,10 +64,6 @@ impl StoreStream {
 
     /// Never returns.
     async fn record_use(&self) {
-        let mut applied = self.replica.applied();
-        while !self.replica.state().level().has(Feature::UsedStores) {
-            drop(applied.changed().await);
-        }
         while self.try_to_record_use().await.is_none() {
             sleep(RECORD_RETRY_INTERVAL).await;
         }

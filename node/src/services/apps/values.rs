@@ -12,7 +12,6 @@ use rekindle_statemachine::apps::blobs::{Name, REFERENCE, Reference};
 use rekindle_statemachine::apps::limits::{BUNDLE_BYTES, VALUE_BYTES};
 use rekindle_statemachine::apps::payload::{Payload, without_store};
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::SessionId;
 use tokio::time::timeout;
 
@@ -148,18 +147,6 @@ pub(super) async fn links(cluster: &ClusterService) -> Result<Vec<Arc<StoreLink>
     timeout(CONNECT_TIMEOUT, connected).await.ok().flatten().ok_or_else(|| RequestError::Overloaded {
         what: "no agent with a blob store (`agent start --blobs URL`) is connected".into(),
     })
-}
-
-/// Like [`links`], for a request that agents of earlier releases do not know.
-pub(super) async fn links_with(
-    cluster: &ClusterService,
-    feature: Feature,
-) -> Result<Vec<Arc<StoreLink>>, RequestError> {
-    let links = links(cluster).await?;
-    if cluster.levels.agents_support(feature) {
-        return Ok(links);
-    }
-    Err(RequestError::Overloaded { what: "an agent runs an earlier release".into() })
 }
 
 /// Whether agents are connected, and none of them has a store.

@@ -135,6 +135,7 @@ impl AgentsService {
         if !self.holds_lease(&agent, instance) {
             keys::admit_agent(&self.observed, &agent, &hello.key)?;
         }
+        self.consensus.await_served_level().await?;
         self.levels.admit_agent(&agent, instance, level_from_wire(hello.highest_level))?;
         self.leases.learn(self.replica.state().lease_ttl_ms());
         self.may_hold(&agent, instance, token, StoreId(hello.store))?;

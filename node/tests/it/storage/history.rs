@@ -1,15 +1,9 @@
 //! Finished sessions on disk: they reach a node with a snapshot, outlive a restart, and count against a budget.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-
 use rekindle_node::NodeConfig;
 use rekindle_proto::v1;
 use rekindle_proto::v1::applications_client::ApplicationsClient;
 use rekindle_rpc::{Client, ClientError};
-use rekindle_statemachine::features::Level;
 use rekindle_statemachine::limits::ENDED_SESSIONS;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -117,27 +111,17 @@ async fn a_node_that_needs_a_snapshot_gets_the_history_too() {
 }
 
 #[tokio::test]
-async fn a_history_of_level_5_moves_to_disk_and_is_indexed_for_searches() {
-    let level = Arc::new(AtomicU32::new(5));
-    let supported = Arc::clone(&level);
-    let config = move |config| NodeConfig {
-        highest_level: Level(supported.load(Relaxed)),
-        raise_after: Duration::ZERO,
-        ..compact_soon(config)
-    };
-    let mut cluster = Cluster::start(1, config);
+async fn the_history_is_indexed_for_searches_across_restarts() {
+    let mut cluster = Cluster::start(1, compact_soon);
     let client = cluster.client();
     deploy(&client).await;
     for id in (0..30).map(|number| format!("s-{number:02}")) {
         start(&client, &id).await.expect("started");
         control(&client, &id, if id == "s-13" { v1::AppAction::Cancel } else { v1::AppAction::Terminate }).await;
     }
-    level.store(6, Relaxed);
     for deleted in ["s-03", "s-23"] {
         cluster.kill(1);
         cluster.restart(1);
-        let raised = async || (client.get_status(<_>::default()).await.ok()?.level == 6).then_some(());
-        wait_until("level 6", raised).await;
         assert_eq!(start(&client, "s-29").await.ok(), Some(false));
         control(&client, deleted, v1::AppAction::Delete).await;
     }

@@ -257,9 +257,6 @@ impl From<&AppSession> for Assignment {
 impl Assignment {
     /// The assignment for a trial in a cluster at this level. A waiting session may last have run at a lower one.
     pub fn at_level(session: &AppSession, level: Level) -> Self {
-        if !level.has(Feature::Matching) {
-            return session.into();
-        }
         let reruns = session.past.activity.reruns.clone();
         let priority = visible_priority(session, level);
         Assignment {

@@ -47,7 +47,7 @@ pub(super) async fn deploy(client: &Client, case: &Case, directory: &Path) -> Re
         RoleCode::PythonSteps => python_revision(case, &name, &directory.join(&name)).await?,
         RoleCode::Nondeterministic | RoleCode::Steps => revision(case, &name, directory)?,
     };
-    Ok(app_file::deploy(client, request, LONG_STUCK_TIMEOUT).await?.app)
+    Ok(app_file::deploy(client, request).await?.app)
 }
 
 /// Runs one session of a case.

@@ -2,7 +2,6 @@
 //!
 //! A call that the rollback has removed from the role's journal is a *leftover*. A new, equal call *claims* it, and gets its outcome.
 
-pub(crate) mod level6;
 pub(crate) mod offers;
 pub(crate) mod ordering;
 pub(crate) mod repairs;

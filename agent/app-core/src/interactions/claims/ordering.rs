@@ -1,8 +1,6 @@
 //! Delays a call that could reuse its outcome from before a rollback until the role's other tasks have repeated their earlier calls, if
 //! overtaking them could pause the session later.
 //!
-//! It applies from feature level 8 on.
-//!
 //! Reusing an effect's outcome invalidates the read-only steps before it, which a slower task may yet request. And concurrent tasks draw
 //! their UUIDs in the order of their outcomes.
 

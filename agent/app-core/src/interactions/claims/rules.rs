@@ -177,7 +177,7 @@ pub(crate) fn pool_of(role: RoleId, network: &Network) -> &[RoleId] {
 
 /// Whether the role's calls have an order. A member of a pool gets its items in any.
 pub(crate) fn is_ordered(role: RoleId, env: &Env) -> bool {
-    env.rules.ordered_claims && pool_of(role, &env.network).is_empty()
+    pool_of(role, &env.network).is_empty()
 }
 
 impl CallLog {
@@ -201,8 +201,7 @@ impl CallLog {
         };
         let (id, class) = (id.clone(), leftover.class());
         let is_elsewhere = self.is_elsewhere(request, id.0, leftover);
-        let is_late =
-            || env.rules.ordered_claims && self.newer_followers(request, leftover).any(|(_, it)| it.is_owed());
+        let is_late = || self.newer_followers(request, leftover).any(|(_, it)| it.is_owed());
         if class != Class::Inert
             && (self.is_early(leftover)
                 || is_elsewhere

@@ -41,13 +41,6 @@ impl CallLog {
                 None,
             );
         }
-        if !env.rules.ledger {
-            return if acquire(step, reporter) {
-                self.admit_by_key(track, step, env, reporter)
-            } else {
-                Admission::Later
-            };
-        }
         let is_first_attempt = step.attempt.number == 1;
         let run = |call: &Call, was_open| Admission::Run {
             execution: call.execution.clone(),
@@ -166,6 +159,7 @@ impl CallLog {
         }
         let turn = match &ruling {
             Ruling::Take(id) | Ruling::Resume(id) => {
+                debug_assert!(self.state.leftover(id).is_some(), "a ruling names only a leftover that is unclaimed");
                 self.state.leftover(id).and_then(|it| self.turn(&request, it, env))
             }
             Ruling::New | Ruling::Contested(_) => None,
@@ -248,6 +242,7 @@ impl CallLog {
         reporter: &mut Reporter,
     ) -> Option<Decision> {
         let (leftover, index) = (self.state.leftover(id)?, self.index());
+        debug_assert_eq!(request.call.is_child(), leftover.call.is_child(), "only a child claims a child");
         let is_effect = leftover.class().is_effect() && request.call.is_effect();
         let is_unverified = is_effect && request.compare(leftover) == Likeness::Unverified;
         if is_unverified {
@@ -270,15 +265,14 @@ impl CallLog {
         }
         let overtaken =
             self.before(&index.orphans, leftover).take_while(|_| is_effect && !index.undisturbed.is_empty());
-        let followers = self.newer_followers(&request, leftover).take_while(|_| env.rules.ordered_claims);
+        let followers = self.newer_followers(&request, leftover);
         let overtaken = overtaken.chain(followers.map(|(id, _)| id));
         let overtaken: BTreeSet<RoleId> =
             overtaken.map(|id| id.0).filter(|role| index.undisturbed.contains(role)).collect();
         let has_happened = is_effect || (is_taken && !self.may_be_retried(id));
         // The operator may have undone it.
-        let was_shown = env.rules.loss_reports && leftover.consent == Consent::Given && !leftover.is_loose;
-        let item =
-            (env.rules.pool_claims && id.0 != request.role).then(|| Item::of(&request, id.0, leftover)).flatten();
+        let was_shown = leftover.consent == Consent::Given && !leftover.is_loose;
+        let item = (id.0 != request.role).then(|| Item::of(&request, id.0, leftover)).flatten();
         let can_take_over = request.can_take_over(leftover);
         let keeps_report = is_unverified
             || was_shown
@@ -294,7 +288,7 @@ impl CallLog {
         } else {
             call
         };
-        if has_happened && !leftover.is_loose && (role == id.0 || env.rules.pool_claims) {
+        if has_happened && !leftover.is_loose {
             call.place = inherited_place(role, id.0, leftover);
         }
         call.is_reported = is_effect && (keeps_report || leftover.call.is_reported);
@@ -304,9 +298,7 @@ impl CallLog {
         if is_taken && leftover.success().is_some() {
             call.close_settlement();
         }
-        if env.rules.ordered_claims {
-            self.claimed_at = env.now;
-        }
+        self.claimed_at = env.now;
         self.claims += 1;
         self.items.extend(item.map(|item| (role, item)));
         for role in overtaken {

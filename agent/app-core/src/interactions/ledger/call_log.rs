@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::directive::Prognosis;
 use rekindle_statemachine::apps::journal::{Record, StepOutcome};
 use rekindle_statemachine::apps::rollback::effects::{Call, Displaced, Form};
 use rekindle_statemachine::apps::rollback::ledger::{
-    Decision, DoubtNote, EditionRules, Kind, LeftoverId, ReplayNote, Standing, Withdrawn,
+    Decision, DoubtNote, Kind, LeftoverId, ReplayNote, Standing, Withdrawn,
 };
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::apps::rollback::{Change, Rollbacks};
@@ -62,8 +62,6 @@ pub(crate) struct CallLog {
     pub(crate) pause: Option<String>,
     /// The keys of children that earlier assignments have requested.
     pub(crate) requested: BTreeSet<(RoleId, String)>,
-    /// The ids of the children that roles have replaced after a rollback, at level 6.
-    pub(crate) dropped_children: Vec<String>,
     /// Built when it is needed, and dropped when the leftovers change.
     index: OnceCell<Index>,
     pub(crate) choices: Choices,
@@ -131,6 +129,7 @@ impl CallLog {
     pub(crate) fn change(&mut self, change: Change, reporter: &mut Reporter) -> Vec<Withdrawn> {
         match &change {
             Change::Ledger(Decision::Claim { leftover: id, .. }) => {
+                debug_assert!(self.state.leftover(id).is_some(), "a leftover is claimed at most once");
                 if let Some((index, leftover)) = self.index.get_mut().zip(self.state.leftover(id)) {
                     index.note_claim(id, leftover);
                 }
@@ -150,6 +149,9 @@ impl CallLog {
             _ => _ = self.index.take(),
         }
         let withdrawn = self.state.apply(&change);
+        if let Change::Call { role, key, .. } | Change::Ledger(Decision::Claim { role, key, .. }) = &change {
+            debug_assert!(self.call(*role, key).is_some(), "a recorded or claimed call is in its role's journal");
+        }
         if let Change::Ledger(Decision::Offer { role, key, .. } | Decision::Claim { role, key, .. }) = &change
             && let Some(call) = self.state.effects_of(*role).and_then(|it| it.call(key))
         {
@@ -232,11 +234,6 @@ impl CallLog {
         self.state.replays_of(role).is_some_and(|it| it.may_reorder)
     }
 
-    /// Those of the role's edition, as far as the session's feature level has them.
-    pub(crate) fn edition_rules(&self, role: RoleId, env: &Env) -> EditionRules {
-        if env.rules.stops { self.state.edition_rules(role) } else { EditionRules::default() }
-    }
-
     pub(crate) fn was_cut(&self, role: RoleId) -> bool {
         self.state.effects_of(role).is_some_and(|it| it.was_cut)
     }
@@ -254,6 +251,7 @@ impl CallLog {
 
     /// Records the outcome of a leftover that had none.
     pub(crate) fn complete(&mut self, role: RoleId, id: &str, mut outcome: StepOutcome, reporter: &mut Reporter) {
+        debug_assert!(self.state.leftover(&(role, id.to_owned())).is_some(), "a late outcome belongs to a leftover");
         // The record names the leftover by its attempt's key.
         if outcome.attempt.step() != id {
             outcome.attempt.key = format!("{id}/{}", outcome.attempt.number);
@@ -282,7 +280,7 @@ impl CallLog {
 
     /// Lists a step that has just succeeded, or a new child, if it stays and its role had ended before.
     pub(crate) fn list_if_surplus(&mut self, role: RoleId, key: &str, env: &Env, reporter: &mut Reporter) {
-        let has_ended = env.rules.loss_reports && env.stop.is_some() && self.ended_roles.contains(&role);
+        let has_ended = env.stop.is_some() && self.ended_roles.contains(&role);
         if has_ended && self.call(role, key).is_some_and(|it| it.is_effect() && !it.has_compensation()) {
             self.decide(Decision::Skip { role, key: key.to_owned() }, env, reporter);
         }

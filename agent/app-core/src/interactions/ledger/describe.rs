@@ -2,7 +2,7 @@
 //! recognises an equal call after a rollback.
 
 use rekindle_statemachine::apps::inbox::{Note, callback_name, callback_names_in};
-use rekindle_statemachine::apps::journal::{BACKOFF_KEY, ChildRequest};
+use rekindle_statemachine::apps::journal::BACKOFF_KEY;
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::effects::{Call, Detail, Form, Settlement, StepDetail};
@@ -19,34 +19,26 @@ use crate::journal::{Env, Recorder, Track, digest, digests};
 const SHOWN_BYTES: usize = 256;
 
 fn digest_of(text: String) -> u64 {
-    digest(&Payload::json(text), true)
+    digest(&Payload::json(text))
 }
 
-/// The fields of a step that feature level 6 has.
-pub(crate) fn released_step(track: &Track, step: &Step, execution: String) -> Call {
-    let info = step.call.as_ref();
-    Call {
-        name: step.attempt.name.clone(),
-        arguments: info.and_then(|it| it.digest.clone().map(digest_of)),
-        shown: excerpt(&step.shown, SHOWN_BYTES),
-        position: track.progress.position,
-        execution,
-        detail: Detail::Step(released_detail(step)),
-        ..Call::default()
-    }
-}
-
-fn released_detail(step: &Step) -> StepDetail {
-    StepDetail {
+pub(crate) fn step(track: &Track, step: &Step, execution: String) -> Call {
+    let detail = StepDetail {
         is_idempotent: step.call.as_ref().map_or(!step.begin, |it| it.idempotent),
         has_compensation: step.is_compensable(),
         compensates: step.compensates,
         ..StepDetail::default()
-    }
-}
-
-pub(crate) fn step(track: &Track, step: &Step, execution: String) -> Call {
-    let call = Call { form: Form::Full, ..released_step(track, step, execution) };
+    };
+    let call = Call {
+        form: Form::Full,
+        name: step.attempt.name.clone(),
+        arguments: step.call.as_ref().and_then(|it| it.digest.clone().map(digest_of)),
+        shown: excerpt(&step.shown, SHOWN_BYTES),
+        position: track.progress.position,
+        execution,
+        detail: Detail::Step(detail.clone()),
+        ..Call::default()
+    };
     let Some(info) = &step.call else { return call };
     let has_intent = call.has_compensation() && info.intent.len() <= INTENT_BYTES;
     Call {
@@ -56,7 +48,7 @@ pub(crate) fn step(track: &Track, step: &Step, execution: String) -> Call {
             is_unordered: info.unordered,
             is_readonly: info.readonly && !call.has_compensation(),
             settlement: if has_intent { Settlement::of(info.intent.clone()) } else { Settlement::Closed },
-            ..released_detail(step)
+            ..detail
         }),
         request: info.request.clone().map(digest_of),
         signature: info.signature.clone(),
@@ -69,13 +61,6 @@ pub(crate) fn step(track: &Track, step: &Step, execution: String) -> Call {
 /// The worker's digest of a step whose signature is incomplete.
 pub(crate) fn identity(step: &Step) -> Option<u64> {
     step.call.as_ref()?.identity.clone().map(digest_of)
-}
-
-/// The fields of a child that feature level 6 has.
-pub(crate) fn released_child(track: &Track, request: &ChildRequest) -> Call {
-    let arguments = Some(digests::of_child(&request.app, &request.sizes, &request.input));
-    let detail = Detail::Child { started_as: None };
-    Call { detail, name: request.id.0.clone(), arguments, position: track.progress.position, ..Call::default() }
 }
 
 /// `is_callback` returns whether the session has a callback of this name.
@@ -114,7 +99,6 @@ pub(crate) fn sleep(
             let shown = is_compared.then(|| format!("{}, {}", request.app, preview(&request.input, SHOWN_BYTES)));
             Call {
                 form: Form::Full,
-                signature: signature.clone(),
                 shown: excerpt(&timeline.arguments(shown.as_deref()), SHOWN_BYTES),
                 request: Some(digest_of(
                     serde_json::json!([own_key, request.flow.key, request.detached, request.on_start.is_some()])
@@ -123,7 +107,11 @@ pub(crate) fn sleep(
                 callbacks: is_callback
                     .map(|is_callback| names.filter(|name| is_callback(name)).take(limits::CALLBACKS).collect())
                     .unwrap_or_default(),
-                ..released_child(track, request)
+                ..own(
+                    Detail::Child { started_as: None },
+                    &request.id.0,
+                    digests::of_child(&request.app, &request.sizes, &request.input),
+                )
             }
         }
     }
@@ -133,5 +121,5 @@ pub(crate) fn sleep(
 fn deadline(note: &Note, env: &Env) -> Option<Box<Deadline>> {
     let Note::Listen { listener, timeout_ms: Some(ms) } = note else { return None };
     let due = EntryTime(env.real_time().0.saturating_add(*ms));
-    env.rules.kept_deadlines.then(|| Box::new(Deadline { wait: listener.digest(*ms), due, is_fixed: false }))
+    Some(Box::new(Deadline { wait: listener.digest(*ms), due, is_fixed: false }))
 }

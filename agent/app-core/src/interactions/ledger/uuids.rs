@@ -28,7 +28,7 @@ impl CallLog {
         env: &Env,
         reporter: &mut Reporter,
     ) {
-        if env.rules.draws && self.state.has_draws() {
+        if self.state.has_draws() {
             self.decide(Decision::Unkeyed { role, key: key.to_owned(), is_leftover }, env, reporter);
         }
     }

@@ -88,7 +88,7 @@ impl Matcher {
         (waits, receive): (&OpenWaits, Option<&Opening>),
     ) -> Self {
         let mut matcher = Matcher { build: (!env.spec.is_attached()).then_some(env.revision.0), ..Matcher::default() };
-        if !env.rules.matching || track.is_nondeterministic() || track.progress.down {
+        if track.is_nondeterministic() || track.progress.down {
             return matcher;
         }
         matcher.was_waiting = !waits.is_empty();
@@ -115,10 +115,8 @@ impl Matcher {
             }
             group.add(record);
         }
-        if env.rules.skipped_waits {
-            open_waits::complete(&mut open, track, env, calls, (waits, receive));
-            matcher.skips = Skips::new(open, track, matcher.records());
-        }
+        open_waits::complete(&mut open, track, env, calls, (waits, receive));
+        matcher.skips = Skips::new(open, track, matcher.records());
         matcher
     }
 
@@ -194,10 +192,9 @@ impl Matcher {
         &mut self,
         (header, body): (FromWorker, Payload),
         track: &Track,
-        env: &Env,
         reporter: &Reporter,
     ) -> Result<(), Violation> {
-        let request = Request::new(header, body, env, self.build)?;
+        let request = Request::new(header, body, self.build)?;
         let (name, own) = split_key(request.key());
         if !(name.is_empty() || request.is_timer()) && (track.recorded().is_some() || self.has_unrepeated()) {
             self.note_latest(&request);

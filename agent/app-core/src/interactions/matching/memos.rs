@@ -46,11 +46,11 @@ pub(crate) fn accept(
     }
     let memos = calls.state.replays_of(track.role).map(|it| &it.memos);
     if key == CODE_MEMO {
-        matcher.build = Some(digest(&Payload::json(value), true));
+        matcher.build = Some(digest(&Payload::json(value)));
     } else if key == UNCHECKED_MEMO {
         calls.findings.unchecked.get_or_insert((track.role, value));
     } else if key == EXPIRY_MEMO {
-        if env.rules.skipped_waits && track.recorded().is_none() {
+        if track.recorded().is_none() {
             let note = ReplayNote::Replace { key, memo: Memo { value, position: Some(track.end()) } };
             calls.decide(Decision::Replay { role: track.role, note }, env, reporter);
         }

@@ -6,7 +6,7 @@ use rekindle_statemachine::apps::timeline::preview;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::{CallInfo, FromWorker};
 
-use crate::journal::{Env, Violation, digest};
+use crate::journal::{Violation, digest};
 
 const PREVIEW_BYTES: usize = 256;
 
@@ -34,24 +34,20 @@ pub(crate) struct Request {
 
 impl Request {
     /// Checks the frame's signature, and fills in the parts that the agent provides.
-    pub(super) fn new(mut header: FromWorker, body: Payload, env: &Env, build: Option<u64>) -> Result<Self, Violation> {
+    pub(super) fn new(mut header: FromWorker, body: Payload, build: Option<u64>) -> Result<Self, Violation> {
         let (slot, app) = match &mut header {
-            FromWorker::Step { call: Some(call), .. } => {
-                call.hidden.take_if(|_| !env.rules.matching);
-                (&mut call.signature, None)
-            }
+            FromWorker::Step { call: Some(call), .. } => (&mut call.signature, None),
             FromWorker::Call { signature, app, .. } => (signature, Some(app)),
             FromWorker::Listen { signature, .. } | FromWorker::Sleep { signature, .. } => (signature, None),
             _ => (&mut None, None),
         };
-        slot.take_if(|_| !env.rules.matching);
         if let Some(signature) = slot {
             signature.check().map_err(Violation::Frame)?;
             signature.build = build;
             signature.accepted.clear();
             signature.reported.clear();
             signature.is_distinct = false;
-            let app = app.map(|app| digest(&Payload::json(app.clone()), true));
+            let app = app.map(|app| digest(&Payload::json(app.clone())));
             signature.arguments.extend(app.map(|app| Argument("workflow".to_owned(), app, false)));
         }
         Ok(Request { header, body, assigned: None, horizon: 0 })

@@ -157,7 +157,7 @@ impl Comparison<'_> {
         let is_repeatable = self.applies() && !self.instance.shown.has_unrecorded_timer;
         let Some(value) = self.instance.shown.published.take().filter(|_| is_repeatable) else { return Ok(()) };
         // A key may be longer than that of a memo.
-        let call = digest(&Payload::json(call), true);
+        let call = digest(&Payload::json(call));
         self.compare(&format!("{PUBLISHED}{call:x}"), &value, "it publishes")
     }
 
@@ -297,5 +297,5 @@ fn output_id(position: u64) -> String {
 /// It keeps the kind of the value.
 fn shared_key(id: &str) -> String {
     let kind = id.split_once('/').map_or(id, |(kind, _)| kind);
-    format!("{SHOWN_MEMO}{kind}/#{}", digest(&Payload::json(id), true) % SHARED_MEMOS)
+    format!("{SHOWN_MEMO}{kind}/#{}", digest(&Payload::json(id)) % SHARED_MEMOS)
 }

@@ -52,7 +52,7 @@ impl Swaps {
         let digest_of = |call: &Call| if info.digest.is_some() { call.arguments } else { call.request };
         let text = info.digest.as_ref().or(info.request.as_ref().filter(|_| info.unordered));
         let text = text.filter(|_| unordered.is_some() || !self.0.is_empty());
-        let Some(arguments) = text.map(|it| digest(&Payload::json(it.clone()), true)) else { return Ok(()) };
+        let Some(arguments) = text.map(|it| digest(&Payload::json(it.clone()))) else { return Ok(()) };
         if recorded.and_then(digest_of) == Some(arguments) {
             return Ok(());
         }
@@ -102,7 +102,7 @@ mod tests {
     fn calls_without_a_digest_of_their_arguments_are_compared_by_their_requests() {
         let info =
             |request: &str| CallInfo { request: Some(request.to_owned()), unordered: true, ..CallInfo::default() };
-        let request = Some(digest(&Payload::json("b".to_owned()), true));
+        let request = Some(digest(&Payload::json("b".to_owned())));
         let detail = Detail::Step(StepDetail { is_unordered: true, ..StepDetail::default() });
         let recorded = Call { name: "charge".to_owned(), request, ..Call::new(detail) };
         let stops = [["a", "b"], ["b", "a"], ["b", "b"], ["a", "c"]].map(|[first, second]| {

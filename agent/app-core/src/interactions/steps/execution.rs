@@ -372,7 +372,7 @@ impl StepLog {
                 (Verdict::Error, "it was cancelled before it could run")
             };
             if env.stop.is_some() && !was_interrupted && !step.is_readonly() {
-                abandonment::name_preempted((track, instance), &step.attempt.name, env, reporter);
+                abandonment::name_preempted((track, instance), &step.attempt.name, reporter);
             }
             let (attempt, value, time) = (step.attempt.clone(), Payload::default(), env.real_time());
             let outcome = StepOutcome { attempt, verdict, value, error: error.to_owned(), order: 0, time };
@@ -464,7 +464,7 @@ impl StepLog {
         if verdict != Verdict::Ok {
             calls.assess((track, &step), facts.1, instance.is_rolled_back, env, reporter);
         }
-        if env.rules.ledger && verdict == Verdict::Unknown && !instance.is_rolled_back {
+        if verdict == Verdict::Unknown && !instance.is_rolled_back {
             calls.ensure_call(track, &step, reporter);
         }
         if verdict != Verdict::Ok && step.streamed > 0 {
@@ -493,7 +493,7 @@ impl StepLog {
         if instance.is_rolled_back {
             let leftover = calls
                 .last_displaced(track.role, step.attempt.step())
-                .filter(|(_, it)| it.open.is_some() || it.is_in_doubt() || !env.rules.ledger);
+                .filter(|(_, it)| it.open.is_some() || it.is_in_doubt());
             if let Some(id) = leftover.map(|(id, _)| id.clone()) {
                 calls.complete(track.role, &id, outcome, reporter);
                 if Mutant::CompensationLost.is_injected() {
@@ -565,12 +565,7 @@ impl StepLog {
         let role = track.role;
         self.abandon(role, instance, env, reporter);
         for step @ Step { attempt, .. } in instance.steps.iter().filter(|step| step.granted.is_some()) {
-            if env.rules.ledger
-                && !instance.is_rolled_back
-                && !step.begin
-                && !track.is_exposed
-                && !self.is_open(&attempt.key)
-            {
+            if !instance.is_rolled_back && !step.begin && !track.is_exposed && !self.is_open(&attempt.key) {
                 calls.ensure_call(track, step, reporter);
                 reporter.push(Record::Begin { role, attempt: attempt.clone() });
             }

@@ -19,7 +19,7 @@ pub(crate) fn accept(
         return Err(Violation::Frame(format!("the progress of a step exceeds {} bytes", limits::HEARTBEAT_BYTES)));
     }
     // After a rollback, the step's key may belong to another call.
-    let counts = env.rules.heartbeats && !instance.is_rolled_back;
+    let counts = !instance.is_rolled_back;
     if let Some(step) = instance.step(request).filter(|step| counts && step.granted.is_some()) {
         calls.ensure_call(track, step, reporter);
         let key = step.attempt.step().to_owned();

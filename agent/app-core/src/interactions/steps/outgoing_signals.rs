@@ -21,18 +21,15 @@ const REFUSAL: &str = "application/vnd.rekindle.refusal+json";
 const MAX_ATTEMPTS: u32 = 100;
 
 /// The outgoing signal that a `step` frame asks for, with its body.
-pub(crate) fn take(call: &mut CallInfo, body: Payload, env: &Env) -> Result<Option<Box<OutgoingSignal>>, Violation> {
+pub(crate) fn take(call: &mut CallInfo, body: Payload) -> Result<Option<Box<OutgoingSignal>>, Violation> {
     let Some(PostInfo { session, name, role, content_type }) = call.post.take().map(|post| *post) else {
         return Ok(None);
     };
-    if !env.rules.outgoing_signals {
-        return Err(Violation::Frame("it signals another session, which needs feature level 10".to_owned()));
-    }
     let (payload, role) = (Payload { content_type, data: body.data }, role.unwrap_or_default());
     payload.check_inline("the signal")?;
     // The ledger would run an opaque step again after its success, when its receipt is gone.
     if call.opaque || call.signature.as_ref().is_some_and(|it| it.opaque) {
-        (call.request, call.opaque) = (Some(format!("{session}\n{role}\n{}", digest(&payload, true))), false);
+        (call.request, call.opaque) = (Some(format!("{session}\n{role}\n{}", digest(&payload))), false);
     }
     let bounded = |text: &str| excerpt(text, limits::KEY_BYTES);
     let signal =

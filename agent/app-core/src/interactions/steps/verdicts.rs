@@ -32,7 +32,7 @@ pub(crate) struct Completion {
 /// The verdict that the role sees. After [`Verdict::Unknown`], its next attempt asks the lookup first.
 pub(crate) fn of_attempt(step: &Step, reported: Reported, env: &Env) -> Verdict {
     match reported {
-        (Verdict::Error | Verdict::Unknown, Some(miss)) if env.rules.doubts => {
+        (Verdict::Error | Verdict::Unknown, Some(miss)) => {
             let is_idempotent = step.call.as_ref().map_or(!step.begin, |call| call.idempotent);
             match (miss.cause, miss.lookup) {
                 (Cause::Interrupted, _) | (_, Some(Lookup::Failed)) => Verdict::Unknown,
@@ -87,9 +87,6 @@ impl CallLog {
         env: &Env,
         reporter: &mut Reporter,
     ) {
-        if !env.rules.doubts {
-            return;
-        }
         let (role, key) = (track.role, step.attempt.step());
         let was_interrupted = step.granted.is_some_and(|grant| grant.unknown);
         let after = |was_unknown: bool| doubt_after(miss, was_unknown || was_interrupted, step.attempt.number);
@@ -191,7 +188,7 @@ impl CallLog {
         env: &Env,
         reporter: &mut Reporter,
     ) {
-        if env.rules.doubts && self.call(role, key).is_some_and(|call| call.is_effect() && call.doubt != doubt) {
+        if self.call(role, key).is_some_and(|call| call.is_effect() && call.doubt != doubt) {
             let note = DoubtNote::Call { key: key.to_owned(), doubt };
             self.decide(Decision::Assess { role, note }, env, reporter);
         }

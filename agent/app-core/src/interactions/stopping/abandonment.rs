@@ -63,9 +63,7 @@ pub(crate) fn abandon(
     if may_have_ended && has_succeeded(track, calls, &key) {
         list((track, instance), &key, env, reporter, calls);
     }
-    if env.rules.exact_replay {
-        list_overlapping((track, instance), (&key, attempt), (interrupted, repeated), env, reporter, calls);
-    }
+    list_overlapping((track, instance), (&key, attempt), (interrupted, repeated), env, reporter, calls);
 }
 
 /// Lists the successes that were lost with the abandoned call. They are not compensated, because the role may have used them.
@@ -215,7 +213,7 @@ pub(crate) fn note_success(
 /// Stores what the [session's end](crate::supervisor::effects::untaken) needs to compensate a success that no code has taken.
 fn note_untaken(track: &Track, key: &str, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
     let role = track.role;
-    let applies = env.rules.untaken_results && env.stop.is_none() && calls.edition_rules(role, env).settles_calls;
+    let applies = env.rules.untaken_results && env.stop.is_none() && calls.state.edition_rules(role).settles_calls;
     let Some(effects) = calls.state.effects_of(role).filter(|_| applies) else { return };
     let is_new =
         effects.untaken.get(key).map_or(effects.untaken.len() < limits::DISPLACED_CALLS, |step| step.outcome.is_none());
@@ -276,14 +274,9 @@ pub(crate) fn cancel_children(track: &Track, instance: &mut Instance, reporter: 
 }
 
 /// Names the first step that a stop has kept from running. It may be the start of a cleanup, which only the role's author can tell.
-pub(crate) fn name_preempted(
-    (track, instance): (&Track, &mut Instance),
-    name: &str,
-    env: &Env,
-    reporter: &mut Reporter,
-) {
+pub(crate) fn name_preempted((track, instance): (&Track, &mut Instance), name: &str, reporter: &mut Reporter) {
     let name = excerpt(name, limits::NAME_BYTES);
-    if env.rules.stops && !std::mem::replace(&mut instance.abandoned_calls.has_named_step, true) {
+    if !std::mem::replace(&mut instance.abandoned_calls.has_named_step, true) {
         reporter.push(Record::Stop { role: track.role, note: Box::new(StopNote::Preempted(name)) });
     }
 }

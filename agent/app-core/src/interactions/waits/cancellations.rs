@@ -55,7 +55,7 @@ pub(crate) fn end(track: &Track, instance: &mut Instance, at: Place) -> String {
 
 /// Precedes the event of a wait that has timed out.
 pub(crate) fn note_timeout(track: &Track, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
-    if env.rules.exact_replay && !is_exact(track, calls) {
+    if !is_exact(track, calls) {
         let note = ReplayNote::Memo { key: EXACT_MEMO.to_owned(), memo: Memo { value: String::new(), position: None } };
         calls.decide(Decision::Replay { role: track.role, note }, env, reporter);
     }
@@ -99,7 +99,7 @@ pub(crate) fn repeat_fired(
     calls: &CallLog,
 ) -> Result<bool, Violation> {
     let wait = wait_with_key(instance, &timer.key).filter(|at| !instance.sleeps[*at].is_withdrawn());
-    match wait.map(|at| (at, meaning(track, &instance.sleeps[at], timer, env, calls))) {
+    match wait.map(|at| (at, meaning(track, &instance.sleeps[at], timer, calls))) {
         // The recorded run may not have checkpointed where this one abandoned the timer.
         None | Some((_, Meaning::Timeout)) => {
             instance.withdrawal_deadline = None;
@@ -118,11 +118,11 @@ pub(crate) fn repeat_fired(
 }
 
 /// A withdrawal has the time of the role's clock, and a timeout that of its deadline.
-fn meaning(track: &Track, wait: &Sleep, timer: &FiredTimer, env: &Env, calls: &CallLog) -> Meaning {
+fn meaning(track: &Track, wait: &Sleep, timer: &FiredTimer, calls: &CallLog) -> Meaning {
     if wait.cannot_time_out() {
         return Meaning::Withdrawal;
     }
-    let is_ambiguous = env.rules.matching && !is_exact(track, calls);
+    let is_ambiguous = !is_exact(track, calls);
     let Some(timeout_ms) = wait.timeout_ms().filter(|ms| *ms > 0 && is_ambiguous) else { return Meaning::Timeout };
     let time = timer.time.0.saturating_add(DEADLINE_TOLERANCE_MS);
     let deadline = calls.call(track.role, &wait.call).and_then(Call::deadline).map(|it| it.due);

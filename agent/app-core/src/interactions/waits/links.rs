@@ -16,9 +16,9 @@ use crate::journal::{Env, Track, Violation};
 /// Fails unless the protocol makes the message the only open question of an external role.
 pub(crate) fn bind(track: &Track, name: &str, request: LinkRequest, env: &Env) -> Result<AnswerLink, Violation> {
     let (LinkRequest { to: role, label, form }, network) = (request, &*env.network);
-    if !env.rules.links || form.len() > limits::FORM_BYTES {
+    if form.len() > limits::FORM_BYTES {
         let limit = limits::FORM_BYTES;
-        return Err(Violation::Frame(format!("a link needs feature level 10, and a form of at most {limit} bytes")));
+        return Err(Violation::Frame(format!("the form of a link exceeds {limit} bytes")));
     }
     let refuse = |why: &str| {
         let (label, role) = (excerpt(&label, limits::NAME_BYTES), excerpt(&role, limits::NAME_BYTES));

@@ -31,16 +31,13 @@ pub(crate) struct DueTimers {
 /// have their own timing, and a transcript has no place for an answer without a request.
 pub(crate) fn recorded(track: &Track, env: &Env) -> Option<usize> {
     let is_marker = |event: &Event| event.outcome().is_some_and(|it| it.attempt.key.contains(MARKER_KEY));
-    let is_supported = env.rules.exact_replay && env.has_direct_workers() && !track.is_nondeterministic();
+    let is_supported = env.has_direct_workers() && !track.is_nondeterministic();
     let firings = track.numbered_from(track.progress.position).filter(|(_, it)| matches!(it, Event::Elapsed(_)));
     (is_supported && !track.events().iter().any(is_marker)).then(|| firings.count())
 }
 
 /// Handles `elapse`.
-pub(crate) fn accept(instance: &mut Instance, env: &Env, due: DueTimers) -> Result<(), Violation> {
-    if !env.rules.exact_replay {
-        return Err(Violation::Frame("it records its own timers, which needs feature level 10".to_owned()));
-    }
+pub(crate) fn accept(instance: &mut Instance, due: DueTimers) -> Result<(), Violation> {
     if due.timers.len() > MAX_TEXT_BYTES {
         return Err(Violation::Frame(format!("the names of its due timers exceed {MAX_TEXT_BYTES} bytes")));
     }

@@ -89,11 +89,7 @@ impl Inbox {
         let withdrawn = instance.sleeps.tagged(SleepTag::Listening).find(|(_, it)| it.is_withdrawn()).map(|(at, _)| at);
         let event = if let Some(at) = withdrawn {
             let key = cancellations::end(track, instance, at);
-            if env.rules.exact_replay {
-                Event::Withdrawn(Box::new(Withdrawal { key }))
-            } else {
-                Event::Fired(Box::new(FiredTimer { key, time: track.progress.now, outcome: None }))
-            }
+            Event::Withdrawn(Box::new(Withdrawal { key }))
         } else {
             let mut own =
                 self.signals.iter().enumerate().filter(|(_, it)| it.role == track.role && !calls.holds_back(it));
@@ -122,9 +118,6 @@ impl Inbox {
 
 /// Handles a signal-related frame and its body.
 pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body: Payload) -> Result<(), Violation> {
-    if !env.rules.extensions {
-        return Err(Violation::Frame("it uses signals, which need feature level 6".to_owned()));
-    }
     if body.size() > limits::INLINE_BYTES {
         let (size, limit) = (body.size(), limits::INLINE_BYTES);
         return Err(Violation::Frame(format!(
@@ -174,19 +167,17 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
                 limits::FORM_BYTES
             )));
         }
-        FromWorker::Expect { name, callback: true, web, form, .. } if env.rules.expectations => {
+        FromWorker::Expect { name, callback: true, web, form, .. } => {
             Note::Expect { name: callback_name(&name), form, is_web: web }
         }
-        FromWorker::Expect { name, type_name, form, .. } if env.rules.expectations => {
+        FromWorker::Expect { name, type_name, form, .. } => {
             check_name(&name)?;
             Note::Expect { name: signal_key(&name, &excerpt(&type_name, limits::LABEL_BYTES)), form, is_web: false }
         }
-        FromWorker::Unread { signal } if env.rules.successors => Note::Unread(signal),
+        FromWorker::Unread { signal } => Note::Unread(signal),
         FromWorker::DeadLetters { total } => Note::DeadLetters(total),
         FromWorker::Callback { token, closed: true, .. } => Note::CloseCallback { name: callback_name(&token) },
-        FromWorker::Callback { token, key: Some(key), public_url, link, .. }
-            if env.rules.ledger && key.len() <= limits::KEY_BYTES =>
-        {
+        FromWorker::Callback { token, key: Some(key), public_url, link, .. } if key.len() <= limits::KEY_BYTES => {
             instance.actions.push_back(Action::Callback {
                 key,
                 name: callback_name(&token),
@@ -225,10 +216,8 @@ pub(crate) fn report(role: RoleId, note: Box<Note>, is_live: bool, env: &Env, re
 }
 
 /// Records that the role rejects the delivery of a callback, which a rollback then need not report.
-pub(crate) fn note_rejection(track: &Track, note: &Note, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
-    let (Note::Reply { signal: number, reply: Err(_), .. }, true) =
-        (note, env.rules.loss_reports && calls.has_callbacks)
-    else {
+pub(crate) fn note_rejection(track: &Track, note: &Note, reporter: &mut Reporter, calls: &mut CallLog) {
+    let (Note::Reply { signal: number, reply: Err(_), .. }, true) = (note, calls.has_callbacks) else {
         return;
     };
     let label = track.events().iter().rev().find_map(|event| match event {

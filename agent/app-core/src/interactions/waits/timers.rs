@@ -25,9 +25,9 @@ const MAX_REPEATED_TIMERS: usize = 32;
 pub(crate) const ELAPSED: &str = "elapsed";
 
 /// Gives the requests of a replaying instance the ids that they had before.
-pub(crate) fn recall(track: &Track, instance: &mut Instance, env: &Env, calls: &CallLog) {
+pub(crate) fn recall(track: &Track, instance: &mut Instance, calls: &CallLog) {
     let mut cursor = Place::default();
-    while let Some(at) = instance.sleeps.next_tagged(SleepTag::Unadmitted, &mut cursor).filter(|_| env.rules.ledger) {
+    while let Some(at) = instance.sleeps.next_tagged(SleepTag::Unadmitted, &mut cursor) {
         let sleep = &mut *instance.sleeps.get_mut(at);
         match calls.call(track.role, &sleep.call) {
             Some(call) => identify(sleep, call),
@@ -54,22 +54,17 @@ pub(crate) fn admit(
     let mut cursor = Place::default();
     while let Some(at) = sleeps.next_tagged(SleepTag::Unadmitted, &mut cursor) {
         let sleep = &mut *sleeps.get_mut(at);
-        if !env.rules.ledger
-            || !(sleep.is_child || sleep.signature.is_some() || track.is_exposed || calls.was_cut(role))
-        {
-            if let (true, Some(Cause::Child(request, _))) = (env.rules.extensions, &mut sleep.cause) {
-                calls.admit_child_by_key(track, &sleep.call, request, reporter);
-            }
+        if !(sleep.is_child || sleep.signature.is_some() || track.is_exposed || calls.was_cut(role)) {
             sleep.is_admitted = true;
             continue;
         }
         if sleep.listen.as_ref().is_some_and(|it| it.listener.about.is_some() && !it.is_saved) {
-            reporter.note_shown(track, env);
+            reporter.note_shown(track);
         }
         if let Some(cause) = &sleep.cause {
             let is_callback = calls.has_callbacks.then_some(|name: &str| calls.has_callback(name));
             let mut call = describe::sleep(track, sleep, cause, env, &reporter.timeline, is_callback);
-            if sleep.is_child && env.rules.pool_claims && track.is_exposed && !pool_of(role, &env.network).is_empty() {
+            if sleep.is_child && track.is_exposed && !pool_of(role, &env.network).is_empty() {
                 call.joined = Some(track.base().joined);
             }
             match calls.call(role, &sleep.call) {
@@ -109,7 +104,7 @@ pub(crate) fn admit(
                     (call.origin, call.execution) = (earlier.origin.clone(), format!("{}+", earlier.execution));
                     reporter.push(Record::DropTimer { role, key: id });
                     // It stays in memory this time, or its wait might never end.
-                    reporter.note_shown(track, env);
+                    reporter.note_shown(track);
                     calls.record(role, &sleep.call, call, reporter);
                 }
                 Some(_) => {}
@@ -182,9 +177,7 @@ pub(crate) fn register(track: &Track, instance: &mut Instance, env: &Env, report
             continue;
         }
         let record = match cause {
-            Cause::Timer { at: Some(at), .. } if env.rules.real_time => {
-                Record::SetTimerAt { role, key: sleep.key.clone(), at: EntryTime(at) }
-            }
+            Cause::Timer { at: Some(at), .. } => Record::SetTimerAt { role, key: sleep.key.clone(), at: EntryTime(at) },
             Cause::Timer { duration_ms, .. } => Record::SetTimer { role, key: sleep.key.clone(), duration_ms },
             Cause::Signal(note) => Record::Note { role, note },
             Cause::Child(request, None) => Record::Child { role, request },
@@ -262,7 +255,6 @@ pub(crate) fn deliver(
     };
     let is_asked = |timer: &FiredTimer| {
         instance.sleeps.with_key(&timer.key).any(|(_, it)| it.is_admitted && only.is_none_or(|only| only == it.request))
-            && !calls.is_of_dropped_child(timer)
             && !is_answered(timer)
     };
     let Some(at) = inbox.fired.iter().skip(*skipped).position(|(its, timer)| *its == role && is_asked(timer)) else {

@@ -48,10 +48,8 @@ fn anchors(slots: &mut [Slot], env: &Env, channels: &Channels) -> Vec<bool> {
 }
 
 /// Whether a checkpoint is a return that leaves the role's journal in place. Senders then have to keep their messages to the role.
-fn keeps_journal(track: &Track, checkpoint: &Checkpoint, env: &Env, channels: &Channels) -> bool {
-    checkpoint.progress.down
-        && env.rules.stable_returns
-        && (channels.retained_bytes() < limits::INLINE_BYTES || track.has_compensations())
+fn keeps_journal(track: &Track, checkpoint: &Checkpoint, channels: &Channels) -> bool {
+    checkpoint.progress.down && (channels.retained_bytes() < limits::INLINE_BYTES || track.has_compensations())
 }
 
 /// Commits the checkpoints that an effect waits for, so that no failure loses the choices that led to it. Returns whether one waited.
@@ -131,7 +129,7 @@ fn choose(
             for (to, sent) in checkpoint.progress.sent.iter() {
                 let (peer, saved) = (&slots[to.index()], chosen[to.index()]);
                 let received = saved
-                    .filter(|it| !keeps_journal(&peer.track, it, env, channels))
+                    .filter(|it| !keeps_journal(&peer.track, it, channels))
                     .map_or(peer.track.base(), |it| &it.progress)
                     .received
                     .get(from);
@@ -162,7 +160,7 @@ fn store(slots: &mut [Slot], env: &Env, stores: &mut Stores, chosen: Vec<Option<
     }
     let queued_bytes = stores.reporter.queued_bytes();
     let (returns, chosen): (Vec<_>, Vec<_>) =
-        chosen.into_iter().partition(|(role, it)| keeps_journal(&slots[role.index()].track, it, env, &stores.channels));
+        chosen.into_iter().partition(|(role, it)| keeps_journal(&slots[role.index()].track, it, &stores.channels));
     for (role, checkpoint) in &chosen {
         commits::advance_base(&mut slots[role.index()].track, checkpoint, stores);
     }

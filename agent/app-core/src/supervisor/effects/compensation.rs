@@ -36,15 +36,15 @@ pub(crate) enum Gate {
     Only(RoleId, Box<Compensation>),
 }
 
-pub(crate) fn is_pending(calls: &CallLog, env: &Env) -> bool {
+pub(crate) fn is_pending(calls: &CallLog) -> bool {
     let index = calls.index();
     let has_undecided = !(index.pending.is_empty() && index.unsettled.is_empty() && index.detached.is_empty());
-    !index.undoing.is_empty() || (env.rules.ledger && has_undecided)
+    !index.undoing.is_empty() || has_undecided
 }
 
-pub(crate) fn is_pending_for(role: RoleId, calls: &CallLog, env: &Env) -> bool {
+pub(crate) fn is_pending_for(role: RoleId, calls: &CallLog) -> bool {
     let index = calls.index();
-    index.undoing.iter().any(|id| id.0 == role) || (env.rules.ledger && index.pending.contains(&role))
+    index.undoing.iter().any(|id| id.0 == role) || index.pending.contains(&role)
 }
 
 /// Whether a leftover with a compensation is still running. It is newer than those that have ended.
@@ -114,7 +114,7 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
     if stores.calls.pause.is_some() || stores.calls.awaits_release() || awaits_outcome(slots, &stores.calls) {
         return;
     }
-    if env.rules.ledger && next_to_settle(&stores.calls).is_none() {
+    if next_to_settle(&stores.calls).is_none() {
         if !stores.calls.index().pending.is_empty() || stores.calls.state.awaits_renewal() {
             let withdrawn = stores.calls.withdraw_by(Decision::Pivot, env, &mut stores.reporter);
             losses::note_callbacks(&withdrawn, true, env, stores);
@@ -184,7 +184,7 @@ pub(crate) fn accept(
         }
         FromWorker::Step { request, timeout_ms, .. } => {
             // The deadline comes before the worker gives up a run that has timed out, which a second run must not overtake.
-            let may_time_out = env.rules.doubts && timeout_ms.is_some() && matches!(duty, Duty::Settle(_));
+            let may_time_out = timeout_ms.is_some() && matches!(duty, Duty::Settle(_));
             let is_doubted = is_doubt(track.role, &key, calls);
             if let Some(own) = role.compensation.as_mut().filter(|_| is_doubted || may_time_out) {
                 own.deadline = Some(EntryTime(timeout_ms.unwrap_or(0).saturating_add(env.now.0 + DOUBT_TIMEOUT_MS)));

@@ -16,7 +16,7 @@ use crate::interactions::CallLog;
 use crate::interactions::claims::rules::{Request, Ruling, Turn, pool_of};
 use crate::journal::Env;
 use crate::supervisor::checkpoints::stable_line;
-use crate::supervisor::{Lifecycle, Role, Slot, Stores, coded_roles};
+use crate::supervisor::{Lifecycle, Role, Slot, Stores, coded_roles, is_finished};
 
 pub(crate) fn timeout_of(role: &Role, env: &Env, calls: &CallLog) -> Option<EntryTime> {
     let since =
@@ -31,7 +31,7 @@ pub(crate) fn deadline(slots: &[Slot], env: &Env, calls: &CallLog) -> Option<Ent
 
 /// Restarts the waits for claims while a member of a pool still runs a leftover, which no other member can claim until it ends.
 pub(crate) fn await_members(slots: &mut [Slot], env: &Env, calls: &mut CallLog) {
-    let is_busy = |role: &Role| env.rules.pool_claims && role.instance.is_rolled_back && role.instance.runs_a_step();
+    let is_busy = |role: &Role| role.instance.is_rolled_back && role.instance.runs_a_step();
     let busy = slots.iter().filter(|slot| slot.role.as_ref().is_some_and(is_busy)).map(|slot| slot.track.role);
     let members = busy.filter(|role| !pool_of(*role, &env.network).is_empty()).collect();
     if !std::mem::replace(&mut calls.busy_members, members).is_empty() {
@@ -48,7 +48,7 @@ pub(crate) fn accept_decided(env: &Env, stores: &mut Stores) {
     let index = stores.calls.index();
     let (leftovers, cause) = match env.stop {
         Some(_) => {
-            let is_left = |id: &&LeftoverId| env.rules.exact_replay && stores.calls.state.leftover(id).is_some();
+            let is_left = |id: &&LeftoverId| stores.calls.state.leftover(id).is_some();
             (index.owed().chain(index.removed.iter().filter(is_left)).cloned().collect(), "the session is stopping")
         }
         None => (index.consented.clone(), "an operator has accepted the discrepancy"),
@@ -59,12 +59,7 @@ pub(crate) fn accept_decided(env: &Env, stores: &mut Stores) {
 }
 
 /// Resolves one discrepancy that no claim can avert any more. Returns whether there was one.
-pub(crate) fn resolve(
-    slots: &mut [Slot],
-    env: &Env,
-    stores: &mut Stores,
-    is_finished: impl Fn(&[Slot], &Stores) -> bool,
-) -> bool {
+pub(crate) fn resolve(slots: &mut [Slot], env: &Env, stores: &mut Stores) -> bool {
     let index = stores.calls.index();
     if stores.calls.pause.is_some()
         || !index.pending.is_empty()
@@ -74,10 +69,13 @@ pub(crate) fn resolve(
         return false;
     }
     if stores.calls.is_repairing() {
-        let is_finished = is_finished(slots, stores);
+        let is_finished = is_finished(slots, env, &stores.channels);
         return repairs::advance(slots, env, stores, is_finished);
     }
-    if index.owed().next().is_some() && is_finished(slots, stores) && !Mutant::EndsWithLeftovers.is_injected() {
+    if index.owed().next().is_some()
+        && is_finished(slots, env, &stores.channels)
+        && !Mutant::EndsWithLeftovers.is_injected()
+    {
         let leftovers = index.owed().cloned().collect();
         // The returns become stable first, so that neither a pause nor a compensation makes a role run again.
         stable_line::commit(slots, env, stores, true);
@@ -171,7 +169,7 @@ fn judge(leftovers: Vec<LeftoverId>, request: Option<&Request>, env: &Env, store
         "role `{name}` was rolled back across {call}, {state}, and {cause}{exempted}\nhint: undo the first call yourself if it must not stay, and \
          resume the session, which compensates what it can and lists the rest in `orphaned_steps`; {hint}"
     );
-    let choices = if env.rules.loss_reports { undone_hint(&affected, env, calls) } else { String::new() };
+    let choices = undone_hint(&affected, env, calls);
     let warning = match (holder, given_up.find(|it| has_used_token(it, calls))) {
         (Some(it), _) if !holds_token(leftover, calls) => {
             format!("; it also gives up {}: {TOKEN_HINT}", it.call.describe())

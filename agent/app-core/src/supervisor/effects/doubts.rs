@@ -13,7 +13,7 @@ use crate::supervisor::checkpoints::stable_line;
 use crate::supervisor::{Lifecycle, Slot, Stores, coded_roles};
 
 pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
-    if env.stop.is_some() && !compensation::is_pending(&stores.calls, env) {
+    if env.stop.is_some() && !compensation::is_pending(&stores.calls) {
         for role in slots.iter_mut().filter_map(|slot| slot.role.as_mut()) {
             if role.has_finished && matches!(role.lifecycle, Lifecycle::Absent(_)) {
                 role.lifecycle = Lifecycle::Finished;

@@ -14,8 +14,7 @@ use crate::supervisor::{Role, Slot, Stores};
 
 /// Logs the withdrawn callbacks that were delivered. The state machine lists them, because it knows of the latest deliveries.
 pub(crate) fn note_callbacks(withdrawn: &[Withdrawn], may_pause: bool, env: &Env, stores: &mut Stores) {
-    let lost =
-        withdrawn.iter().filter(|it| env.rules.loss_reports && it.leftover.call.is_delivered(&stores.inbox.signals));
+    let lost = withdrawn.iter().filter(|it| it.leftover.call.is_delivered(&stores.inbox.signals));
     for Withdrawn { role, leftover, .. } in lost {
         let text = format!(
             "role `{}` was rolled back across a callback that had been delivered, and does not get its value again",

@@ -122,11 +122,11 @@ fn is_quiet(slots: &[Slot], env: &Env, calls: &CallLog) -> bool {
 /// The reason for a pause, unless every unclaimed effect can be compensated and safely repeated, or has an operator's consent,
 /// and no URL needs a decision.
 fn objection(cause: &str, has_changed_url: bool, env: &Env, calls: &CallLog) -> Option<String> {
-    // Below feature level 11, a resume keeps the URL of any call.
+    // The resume of a repair that release 0.7.0 has begun keeps the URL of any call.
     let is_held = |it: &Displaced| calls.state.answers.is_none() && holds_token(it, calls) && it.class().is_effect();
     let is_unconfirmed = |it: &Displaced| it.repair.is_some_and(|it| !it.is_confirmed);
     let stays = |role, it: &Displaced| {
-        let fate = it.corrected_fate(calls.edition_rules(role, env).keeps_failed_keys);
+        let fate = it.corrected_fate(calls.state.edition_rules(role).keeps_failed_keys);
         matches!(fate, Some(Fate::Irreversible | Fate::Uncompensated)) && is_unconfirmed(it)
     };
     let mut open: Vec<_> = calls.state.leftovers().filter(|(.., it)| it.open_repair().is_some()).collect();

@@ -10,23 +10,18 @@ use rekindle_statemachine::printable::shell_word;
 use super::compensation;
 use crate::journal::Env;
 use crate::supervisor::checkpoints::stable_line;
-use crate::supervisor::{Slot, Stores};
+use crate::supervisor::{Slot, Stores, is_finished};
 
 /// The number of steps that a pause describes.
 const SHOWN_STEPS: usize = 6;
 
 /// Returns whether it has decided anything.
-pub(crate) fn resolve(
-    slots: &mut [Slot],
-    env: &Env,
-    stores: &mut Stores,
-    is_finished: impl Fn(&[Slot], &Stores) -> bool,
-) -> bool {
+pub(crate) fn resolve(slots: &mut [Slot], env: &Env, stores: &mut Stores) -> bool {
     let is_due = stores.calls.state.untaken().any(|(.., step)| !step.is_decided())
         && env.stop.is_none()
         && stores.calls.pause.is_none()
-        && !compensation::is_pending(&stores.calls, env);
-    if !(is_due && is_finished(slots, stores)) {
+        && !compensation::is_pending(&stores.calls);
+    if !(is_due && is_finished(slots, env, &stores.channels)) {
         return false;
     }
     // The returns become stable first, so that neither a pause nor a compensation makes a role run again.

@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use rekindle_app_core::ProcessId;
 use rekindle_statemachine::apps::command::AppCommand;
 use rekindle_statemachine::apps::summary::Status;
-use rekindle_statemachine::command::Command;
-use rekindle_statemachine::features::Level;
 use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 use serde_json::{Value, json};
 
@@ -35,9 +33,8 @@ impl Workers for Unread {
 }
 
 /// The entries that a session and its children need after its start.
-fn entries(level: Level, program: Program) -> usize {
-    let mut cluster = Cluster::default();
-    cluster.commit(Command::RaiseLevel { to: level });
+fn entries(program: Program) -> usize {
+    let mut cluster = Cluster::new();
     cluster.deploy(world::spec_of(PROTOCOL, &[], &[])).expect("a valid revision");
     let mut agent = Agent::<Unread>::new(cluster.register("east", 1));
     cluster.start(world::start(SESSION)).expect("started");
@@ -62,7 +59,7 @@ fn entries(level: Level, program: Program) -> usize {
             return count;
         }
     }
-    panic!("the session did not complete at level {level}: {:?}", cluster.get(SESSION));
+    panic!("the session did not complete : {:?}", cluster.get(SESSION));
 }
 
 /// Wakes every session, and counts those that it has changed. The leader proposes only those entries.
@@ -102,20 +99,20 @@ fn order(ctx: Ctx, work: impl AsyncFnOnce(&Ctx) + 'static) -> Body {
 }
 
 #[test]
-fn deterministic_roles_need_no_more_entries_than_at_level_6() {
-    let programs: [(&str, Program); 7] = [
-        ("messages", |ctx| order(ctx, async |_| ())),
-        ("idempotent steps", |ctx| order(ctx, async |ctx| ctx.output(json!([ctx.step().await, ctx.step().await])))),
-        ("a step", |ctx| order(ctx, async |ctx| ctx.try_steps(1, false, || true).await.expect("it succeeds"))),
-        ("concurrent steps", |ctx| {
+fn deterministic_roles_stay_within_their_budgets_of_entries() {
+    let programs: [(&str, usize, Program); 7] = [
+        ("messages", 2, |ctx| order(ctx, async |_| ())),
+        ("idempotent steps", 8, |ctx| order(ctx, async |ctx| ctx.output(json!([ctx.step().await, ctx.step().await])))),
+        ("a step", 6, |ctx| order(ctx, async |ctx| ctx.try_steps(1, false, || true).await.expect("it succeeds"))),
+        ("concurrent steps", 14, |ctx| {
             order(ctx, async |ctx| ctx.try_steps(3, false, || true).await.expect("they succeed"))
         }),
-        ("a timer", |ctx| order(ctx, async |ctx| ctx.sleep(100).await)),
-        ("a question", |ctx| order(ctx, async |ctx| drop(ctx.signal("approve", Some(1), false).await))),
-        ("children", |ctx| order(ctx, async |ctx| drop(ctx.call_all(&[json!(1), json!(2)]).await))),
+        ("a timer", 8, |ctx| order(ctx, async |ctx| ctx.sleep(100).await)),
+        ("a question", 8, |ctx| order(ctx, async |ctx| drop(ctx.signal("approve", Some(1), false).await))),
+        ("children", 18, |ctx| order(ctx, async |ctx| drop(ctx.call_all(&[json!(1), json!(2)]).await))),
     ];
-    for (name, program) in programs {
-        let (released, now) = (entries(Level(6), program), entries(Level::HIGHEST, program));
-        assert!((2..=released).contains(&now), "{name}: {now} entries, and {released} at level 6");
+    for (name, budget, program) in programs {
+        let count = entries(program);
+        assert!((2..=budget).contains(&count), "{name}: {count} entries, and the budget is {budget}");
     }
 }

@@ -112,8 +112,6 @@ pub(crate) async fn matches(
     loop {
         let missing = limit.saturating_sub(u32::try_from(all.apps.sessions.len()).unwrap_or(u32::MAX));
         if missing == 0 || all.apps.next_page_token.is_empty() {
-            // A node of an earlier release ignores this filter.
-            all.apps.sessions.retain(|it| !filter.orphaned || it.orphaned_step_count > 0);
             return Ok(all);
         }
         let next = page(all.apps.next_page_token, missing).await?.apps.unwrap_or_default();

@@ -105,7 +105,7 @@ pub(crate) fn run(command: &Session, global: &Global, output: &Output) -> Result
         let app = match file {
             Some(file) => {
                 let (app, _) = variables::read_for_cluster(file, (env, &[]), Lint::Off, || Ok(client.clone())).await?;
-                let deployed = app_file::deploy(&client, app.in_place()?, global.timeout).await?;
+                let deployed = app_file::deploy(&client, app.in_place()?).await?;
                 launch.request.revision = deployed.revision;
                 deployed.app
             }

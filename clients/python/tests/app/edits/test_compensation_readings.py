@@ -231,7 +231,7 @@ def test_a_wrong_declaration_is_refused():
 
 @pytest.mark.slow
 def test_the_previous_feature_level_pauses_too(monkeypatch, tmp_path):
-    with Cluster(tmp_path, nodes=1, node_flags=["--highest-level=7"]) as cluster, cluster.client() as client:
+    with Cluster(tmp_path, nodes=1, node_flags=["--highest-level=11"]) as cluster, cluster.client() as client:
         shop = Shop(lambda source: release(monkeypatch, tmp_path, source), cluster.endpoints, client)
         with shop.serving:
             shop.start({"# before": SAVE})

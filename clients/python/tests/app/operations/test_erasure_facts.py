@@ -1,6 +1,7 @@
 """An erasure follows what the cluster has recorded, and confirms only what is gone."""
 
 import pytest
+from helpers import old_levels
 from helpers.sites import PARCELS, Site
 
 from tools.cluster import TIMEOUT, until
@@ -119,72 +120,56 @@ def test_every_store_to_which_the_cluster_has_written_must_confirm(tmp_path):
         await_doubt(site, second, "other")
 
 
-@pytest.mark.slow
-def test_an_earlier_session_with_only_a_label_is_named_and_stays(tmp_path):
-    with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site, site.client() as client:
-        site.deploy(PARCELS.with_name("family.py"))
-        client.start("family.nest", ("ada", 1), id="account").result(TIMEOUT)
-        client.start("family.nest", ("bob", 0), id="other", labels={"parent": "account"}).result(TIMEOUT)
-        receipt = site.json("session", "erase", "account")
-        assert len(erased(receipt)) == 2 and list(receipt["copies"]) == ["other"]
-        assert site.read("other") == "bob"
+@pytest.fixture(scope="module")
+def earlier(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("earlier")
+    with Site(directory / "site", snapshot=old_levels.unpack_backup(directory)) as site:
+        site.wait_for_agent()
+        yield site
 
 
-@pytest.mark.slow
-def test_an_earlier_child_is_erased_although_it_has_changed_its_label(tmp_path):
-    with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site:
-        site.deploy(PARCELS)
-        site.complete("enrol", "account", "ada")
-        site.complete("measure", "account:enrol:other", "bob", labels={"parent": "someone"})
-        (child,) = erased(site.json("session", "erase", "account")) - {"account"}
-        assert child.startswith("account:") and site.read("account:enrol:other") == 3
+def test_an_earlier_session_with_only_a_label_is_named_and_stays(earlier):
+    receipt = earlier.json("session", "erase", "nested")
+    assert len(erased(receipt)) == 2 and list(receipt["copies"]) == ["stranger"]
+    assert earlier.read("stranger") == "bob"
 
 
-@pytest.mark.slow
-def test_behind_a_deleted_child_an_earlier_session_that_started_too_late_fails_the_command(tmp_path):
-    with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site, site.client() as client:
-        site.deploy(PARCELS.with_name("family.py"))
-        client.start("family.nest", ("ada", 2), id="account").result(TIMEOUT)
-        (child,) = client.list(labels={"parent": "account"})
-        (grandchild,) = client.list(labels={"parent": child.id})
+def test_an_earlier_child_is_erased_although_it_has_changed_its_label(earlier):
+    (child,) = erased(earlier.json("session", "erase", "enrolled")) - {"enrolled"}
+    assert child.startswith("enrolled:") and earlier.read("enrolled:enrol:other") == 3
+
+
+def test_behind_a_deleted_child_an_earlier_session_that_started_too_late_fails_the_command(earlier):
+    with earlier.client() as client:
+        (child,) = client.list(labels={"parent": "deep"})
         imitator = f"{child.id}:nest:other"
-        client.start("family.nest", ("bob", 0), id=imitator, labels={"parent": child.id}).result(TIMEOUT)
+        (grandchild,) = {it.id for it in client.list(labels={"parent": child.id})} - {imitator}
         client.session(child.id).delete()
-        receipt = site.json("session", "erase", "account", status=1)
-        assert erased(receipt) == {"account", grandchild.id} and receipt["left"] == [imitator]
-        assert site.read(imitator) == "bob"
-        assert site.cli("session", "erase", "account", status=1).stdout.endswith(f"erase it by its id:\n  {imitator}\n")
+    receipt = earlier.json("session", "erase", "deep", status=1)
+    assert erased(receipt) == {"deep", grandchild} and receipt["left"] == [imitator]
+    assert earlier.read(imitator) == "bob"
+    assert earlier.cli("session", "erase", "deep", status=1).stdout.endswith(f"erase it by its id:\n  {imitator}\n")
 
 
-@pytest.mark.slow
-def test_an_earlier_fork_is_erased_and_a_session_with_only_its_label_stays(tmp_path):
-    with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site:
-        site.deploy(PARCELS)
-        site.complete("large", "order", "ada")
-        site.cli("session", "fork", "order", "--as", "retry", "--step", "inflate")
-        site.read("retry")
-        assert erased(site.json("session", "erase", "order")) == {"order", "retry"}
-
-        site.complete("measure", "account", "ada")
-        site.complete("measure", "other", "bob", labels={"forked_from": "account"})
-        assert site.json("session", "erase", "account", status=1)["left"] == ["other"] and site.read("other") == 3
+def test_an_earlier_fork_is_erased_and_a_session_with_only_its_label_stays(earlier):
+    assert erased(earlier.json("session", "erase", "order")) == {"order", "retry"}
+    assert earlier.json("session", "erase", "unforked", status=1)["left"] == ["imitation"] and earlier.read("imitation") == 3
 
 
-@pytest.mark.slow
-def test_an_earlier_child_is_erased_although_a_long_timeline_has_lost_it(tmp_path):
-    with Site(tmp_path / "site", node_flags=["--highest-level", "10"]) as site, site.client() as client:
-        site.deploy(PARCELS.with_name("family.py"))
-        client.start("family.busy", "ada", id="account").result(TIMEOUT)
-        (child,) = client.list(labels={"parent": "account"})
-        assert child.id not in site.cli("session", "show", "account", "--steps", "-o", "json").stdout
-        assert erased(site.json("session", "erase", "account")) == {"account", child.id}
+def test_an_earlier_child_is_erased_although_a_long_timeline_has_lost_it(earlier):
+    with earlier.client() as client:
+        (child,) = client.list(labels={"parent": "busy"})
+    assert child.id not in earlier.cli("session", "show", "busy", "--steps", "-o", "json").stdout
+    assert erased(earlier.json("session", "erase", "busy")) == {"busy", child.id}
 
 
-@pytest.mark.parametrize("level", [pytest.param("10", marks=pytest.mark.slow), "11"])
-def test_a_deletion_includes_a_child_that_has_changed_its_label(tmp_path, level):
-    with Site(tmp_path / "site", node_flags=["--highest-level", level]) as site:
-        site.deploy(PARCELS)
-        site.complete("enrol", "account", "ada")
-        site.complete("measure", "account:enrol:other", "bob", labels={"parent": "someone"})
-        (child,) = site.json("session", "delete", "account", "--descendants")["descendants"]
-        assert child.startswith("account:") and site.read("account:enrol:other") == 3
+def test_a_deletion_includes_an_earlier_child_that_has_changed_its_label(earlier):
+    (child,) = earlier.json("session", "delete", "deleted", "--descendants")["descendants"]
+    assert child.startswith("deleted:") and earlier.read("deleted:enrol:other") == 3
+
+
+def test_a_deletion_includes_a_child_that_has_changed_its_label(site):
+    site.complete("enrol", "school", "ada")
+    site.complete("measure", "school:enrol:other", "bob", labels={"parent": "someone"})
+    (child,) = site.json("session", "delete", "school", "--descendants")["descendants"]
+    assert child.startswith("school:") and site.read("school:enrol:other") == 3

@@ -1,14 +1,12 @@
-"""Where orphaned steps are reported, and what a cluster below feature level 7 refuses."""
+"""Where orphaned steps are reported."""
 
 import asyncio
-import base64
-import json
 
 import pytest
 from helpers import APPS
 
 import rekindle
-from tools.cluster import TIMEOUT, Cluster, until
+from tools.cluster import TIMEOUT, until
 
 METRIC = 'rekindle_app_orphaned_steps_total{app="orphans"}'
 WAITING = """
@@ -77,27 +75,6 @@ def test_a_stop_lists_the_interrupted_effects(cluster, client, tmp_path, stop):
     until(lambda: cluster.metrics(1)[METRIC] == counted + len(listed))
 
 
-@pytest.mark.slow
-def test_level_6_refuses_the_settings_and_the_session_files_of_level_7(cluster, tmp_path):
-    def app(**settings):
-        (tmp_path / "code").mkdir(exist_ok=True)
-        (file := tmp_path / "code" / "levelled.py").write_text(WAITING.format(settings={"on_orphan": "report", "commit": "sync"} | settings))
-        return file
-
-    def export(source, file):
-        source.deploy(app())
-        with source.client() as client:
-            source.cli("session", "snapshot", client.start("levelled").id, file)
-        return base64.b64decode(json.loads(file.read_text())["state"])[0]
-
-    with Cluster(tmp_path, nodes=1, node_flags=["--highest-level=6"]) as held:
-        # Release 0.3.0 reads only version 1.
-        assert (export(held, tmp_path / "6.json"), export(cluster, tmp_path / "11.json")) == (1, 5)
-        start = ("session", "start", "--app", "levelled", "--from")
-        assert "the snapshot needs feature level 11" in held.run(*start, tmp_path / "11.json").stderr
-        cluster.cli(*start, tmp_path / "6.json")
-        cluster.cli(*start, tmp_path / "11.json")
-        for name, value in [("on_orphan", "pause"), ("claim_timeout", "1s"), ("keep_checkpoints", 2)]:
-            assert f"`{name}` needs feature level 7" in held.run("deploy", "--check", app(**{name: value})).stderr
-        held.deploy(app())
-    assert "at most one day" in cluster.run("deploy", app(claim_timeout="25h")).stderr
+def test_a_claim_timeout_is_at_most_one_day(cluster, tmp_path):
+    (file := tmp_path / "levelled.py").write_text(WAITING.format(settings={"claim_timeout": "25h"}))
+    assert "at most one day" in cluster.run("deploy", file).stderr

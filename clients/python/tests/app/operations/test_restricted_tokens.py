@@ -16,8 +16,8 @@ import grpc
 import pytest
 from google.protobuf import descriptor_pool, message_factory
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
+from helpers import old_levels
 from helpers.markers import APP, DIARY, KINDS, answer, finish, kinds, make_cluster, start
-from helpers.sites import PARCELS
 
 import rekindle
 from tools.cluster import ROOT, TIMEOUT, ClusterError, until
@@ -232,14 +232,9 @@ def test_a_token_without_values_waits_for_a_session_that_returns_nothing(guarded
 
 
 def test_a_token_without_values_finds_a_fork_from_before_level_11(tmp_path):
-    cluster = make_cluster(tmp_path / "cluster", secure=True)
-    cluster.node_flags = ["--highest-level", "10"]
+    cluster = make_cluster(tmp_path / "cluster", secure=True, snapshot=old_levels.unpack_backup(tmp_path))
     with cluster:
-        cluster.deploy(PARCELS)
         cluster.cli("cluster", "token", "create", "blind", "blind", "--permission", "read", "--no-values")
-        cluster.cli("session", "start", "--app", "parcels.large", "--session", "order", "--input", '"ada"', "--label", "forked_from=secret")
-        cluster.cli("session", "result", "order")
-        cluster.cli("session", "fork", "order", "--as", "retry", "--step", "inflate")
         del cluster.environment["REKINDLE_SECRET_FILE"]
         with client_with(cluster, "blind") as blind:
             assert [it.id for it in blind.list(labels={"forked_from": "order"})] == ["retry"]

@@ -99,7 +99,7 @@ def test_an_encrypted_cluster_refuses_a_new_member_without_the_key(tmp_path):
 
 @pytest.mark.slow
 def test_a_session_outlasts_an_agent_that_has_no_key_yet(tmp_path):
-    with Site(tmp_path / "site", agents=("a", "b"), node_flags=["--highest-level", "10"]) as site, site.client() as client:
+    with Site(tmp_path / "site", agents=("a", "b"), node_flags=["--highest-level", "11"]) as site, site.client() as client:
         site.wait_for_agent("b")
         site.cli("agent", "cordon", "b")
         site.deploy(PARCELS)

@@ -6,7 +6,7 @@ import pytest
 
 import rekindle
 from rekindle.lint.machine import compile_networks
-from tools.cluster import TIMEOUT, Cluster, cli
+from tools.cluster import TIMEOUT, cli
 
 PROTOCOL = """global protocol Order(role shop, role scorer on demand, role clerk external) {
   score(int) from shop to scorer;
@@ -48,19 +48,6 @@ def test_a_cluster_runs_such_a_protocol(files, cluster, client):
     handle = client.start("shared-order", 3)
     handle.signal("clerk", "approve")
     assert handle.result(TIMEOUT) == "accepted"
-
-
-@pytest.mark.slow
-def test_level_10_keeps_its_rules(files, tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("held"), nodes=1, node_flags=["--highest-level=10"]) as held, held.client() as client:
-        assert "`role NAME external` needs feature level 11" in held.run("deploy", "--check", files / "whole.py").stderr
-        (files / "order.scr").write_text(PROTOCOL.replace(" external", ""))
-        (files / "whole.py").write_text(HEAD + 'app.external("clerk")' + SHOP.replace("sleep(0.5)", "sleep(3600)") + SCORER)
-        held.deploy(str(files / "whole.py"))
-        handle = client.start("shared-order", 3)
-        handle.signal("clerk", "approve")
-        with pytest.raises(rekindle.SessionPaused, match="requires it to return"):
-            handle.result(TIMEOUT, or_paused=True)
 
 
 def test_both_declarations_give_the_same_machines():

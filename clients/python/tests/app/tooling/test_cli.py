@@ -116,7 +116,7 @@ def test_session_commands(dev, id):
     assert "on hold" in dev.cli("session", "result", id, status=1).stderr
     dev.cli("session", "resume", id)
     assert "--generation applies" in dev.cli("session", "cancel", id, "--generation", "1", status=2).stderr
-    dev.cli("session", "say", id, "--role", "manager", "approve", '"fine"')
+    dev.cli("session", "signal", id, "--role", "manager", "approve", '"fine"')
     assert json.loads(dev.cli("session", "result", id).stdout)["note"] == "fine"
 
     session = dev.json("session", "show", id)

@@ -12,7 +12,6 @@ use rekindle_statemachine::apps::blobs::{Name, Reference, UsedStore, value_direc
 use rekindle_statemachine::apps::command::AppCommand;
 use rekindle_statemachine::apps::history::{self, Page, SUMMARIES_END};
 use rekindle_statemachine::apps::summary::Summary;
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{Generation, StoreId};
 
 use super::commit;
@@ -54,7 +53,7 @@ pub(super) fn of_tombstones(store: &HistoryStore) -> io::Result<BTreeSet<String>
 /// Those of the paths that exist in the store of any agent.
 pub(super) async fn find(cluster: &ClusterService, paths: &[String]) -> Result<BTreeSet<String>, RequestError> {
     let mut found = BTreeSet::new();
-    for link in values::links_with(cluster, Feature::InheritedValues).await? {
+    for link in values::links(cluster).await? {
         let link = [link];
         for paths in paths.chunks(MAX_PATHS_PER_MESSAGE) {
             let find = |request| ToStore::Find { request, paths: paths.to_vec() };
@@ -66,7 +65,7 @@ pub(super) async fn find(cluster: &ClusterService, paths: &[String]) -> Result<B
 }
 
 /// Deletes every blob and segment to which nothing refers, through each agent, because their stores may differ. Returns the ids of
-/// the stores, from the feature level on at which the state records them.
+/// the stores.
 pub(super) async fn sweep(cluster: &ClusterService, term: u64) -> Result<BTreeSet<StoreId>, RequestError> {
     let mut swept_stores = BTreeSet::new();
     if values::lacks_store(cluster) {
@@ -76,9 +75,6 @@ pub(super) async fn sweep(cluster: &ClusterService, term: u64) -> Result<BTreeSe
     for link in values::links(cluster).await? {
         let (link, swept) = ([link], *cluster.replica.applied().borrow());
         sweep_store(cluster, term, &link).await?;
-        if !cluster.levels.in_force().has(Feature::UsedStores) {
-            continue;
-        }
         let describe = |request| ToStore::Describe { request, once_used: false };
         let answer = values::transfer(cluster, &link, describe, &Bytes::new()).await?;
         let Some((id, url)) = stores::description(&answer) else { continue };

@@ -12,7 +12,6 @@ use rekindle_proto::values::ToStore;
 use rekindle_statemachine::apps::blobs::Name;
 use rekindle_statemachine::apps::command::AppCommand;
 use rekindle_statemachine::apps::history::Finished;
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{SessionId, StoreId};
 
 use super::{blobs, commit};
@@ -56,9 +55,7 @@ async fn is_connected(cluster: &ClusterService, directories: &[String]) -> Resul
 
 /// Fails if erased sessions had blobs, and no connected agent has a store with their directory.
 async fn check_directories(cluster: &ClusterService) -> Result<(), RequestError> {
-    // An agent of an earlier release can only list its store.
-    let own = blobs::own_directory(cluster).filter(|_| cluster.levels.agents_support(Feature::InheritedValues));
-    let has_own = match own {
+    let has_own = match blobs::own_directory(cluster) {
         Some(own) => is_connected(cluster, &[own]).await?,
         None => !values::lacks_store(cluster),
     };
@@ -111,7 +108,7 @@ async fn check_unrecorded(cluster: &ClusterService, ids: &[String]) -> Result<()
         let name = path.split_once('/').and_then(|(_, name)| name.parse::<Name>().ok());
         name.is_some_and(|name| inherited.iter().any(|session| may_hold(&name, session)))
     };
-    for link in values::links_with(cluster, Feature::InheritedValues).await? {
+    for link in values::links(cluster).await? {
         let list = |request| ToStore::ListOthers { request };
         let answer = values::transfer(cluster, &[link], list, &Bytes::new()).await?;
         let paths = String::from_utf8_lossy(&answer.data);

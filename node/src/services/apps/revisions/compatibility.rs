@@ -15,7 +15,6 @@ use rekindle_statemachine::apps::directive::{Assignment, Finding};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::rollback::{Policy, Rollback};
 use rekindle_statemachine::apps::session::{AppSession, Phase, SessionHead};
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_statemachine::shared::Shared;
 
@@ -129,8 +128,7 @@ pub(crate) async fn prospects(
     let (current, workflow) = (session.network(spec), target.successor(session)?);
     let compile = |off| sizes::with_patches_off(cluster, workflow, sizes::kept(workflow, current), off);
     let change = cluster.changes.between(current, workflow, compile).await?;
-    let level = cluster.replica.state().level();
-    Ok(Prospects::new(change, session, (spec, workflow), level))
+    Ok(Prospects::new(change, session, (spec, workflow)))
 }
 
 /// Runs the trials that the verdict needs.
@@ -213,8 +211,7 @@ pub(crate) async fn replay(
     };
     let is_new = session.placement.epoch.0 == 0;
     let has_other_types = apps.revision(session.revision).is_some_and(|it| it.spec.schemas != target.schemas);
-    let fields =
-        (has_other_types && level.has(Feature::Matching)).then(|| inputs::unread_fields(&apps, session)).flatten();
+    let fields = has_other_types.then(|| inputs::unread_fields(&apps, session)).flatten();
     let unchecked = |reason: &str| Ok(if is_new { Finding::Compatible } else { Finding::Unchecked(reason.to_owned()) });
     let retry = |what: &'static str| RequestError::Overloaded { what: what.into() };
     if is_new && (fields.is_none() || network.roles.len() != session.past.roles.len()) {
@@ -232,9 +229,6 @@ pub(crate) async fn replay(
     let services = cluster.replica.apps().services_for_trials();
     let host = {
         let (hosts, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
-        if !state.level().has(Feature::Extensions) {
-            return unchecked("agents replay only from feature level 6 on");
-        }
         if state.agents().next().is_none() {
             return unchecked("the cluster has no agent to replay it");
         }

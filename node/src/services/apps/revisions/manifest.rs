@@ -11,7 +11,6 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
 use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
 use rekindle_statemachine::apps::rollback::Policy;
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::limits::KEEP_MS;
 use rekindle_statemachine::shared::Shared;
 use rekindle_statemachine::spec::{ProcessLimits, Secret};
@@ -20,7 +19,6 @@ use serde_json::value::RawValue;
 
 use super::sizes::{self, Sizes};
 use crate::services::apps::schedules::Times;
-use crate::services::apps::session_prefix;
 use crate::services::authorization::Caller;
 use crate::services::cluster::{ClusterService, CompiledNetwork};
 
@@ -218,30 +216,11 @@ pub(crate) async fn with_sources(
             None => None,
         });
     }
-    let declares_external = protocols.iter().flatten().any(|(_, compiled)| !compiled.external.is_empty());
     let code =
         if request.bundle.is_empty() { Code::Directory(request.directory) } else { Code::Bundle(request.bundle) };
     let mut spec = parts.into_spec(protocols, code, coverage).map_err(RequestError::invalid)?;
     spec.apps = caller.access()?.apps;
-    spec.sessions = session_prefix(cluster, caller)?;
-    let level = cluster.replica.state().level();
-    if !level.has(Feature::Repairs) {
-        spec.keeps_no_checkpoints = false;
-        spec.protocols_mut().into_iter().for_each(|it| it.keeps_no_checkpoints = false);
-    }
-    let takeover = spec.protocols().find_map(|it| it.takeover_ms).map(|_| ("takeover", Feature::Grants));
-    let patch = spec.has_patches().then_some(("patch", Feature::Moves));
-    let ledger = spec.ledger_setting().map(|name| (name, Feature::Ledger));
-    let external = declares_external.then_some(("role NAME external", Feature::SharedProtocols));
-    let mut settings = ledger.into_iter().chain(takeover).chain(patch).chain(external);
-    if let Some((setting, feature)) = settings.find(|(_, feature)| !level.has(*feature)) {
-        let message = format!(
-            "`{setting}` needs feature level {}, and the cluster is at {level}\n\
-             hint: remove the setting, or finish the upgrade; `rekindle cluster level` shows why the level is not raised",
-            feature.since()
-        );
-        return Err(RequestError::Unfit { reason: "LEVEL", message });
-    }
+    spec.sessions = caller.access()?.sessions;
     Ok(spec)
 }
 

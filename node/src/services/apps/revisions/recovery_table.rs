@@ -4,19 +4,14 @@ use rekindle_proto::convert::recovery_table::of_revision;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::revision::{RevisionSpec, unknown_app};
-use rekindle_statemachine::features::Feature;
 
 use crate::runtime::threads::run_blocking;
 use crate::services::cluster::ClusterService;
 
-/// Adds the tables if the cluster can store them. Deploying the content of a revision without tables must still change nothing.
+/// Adds the tables. Deploying the content of a revision without tables must still change nothing.
 pub(crate) fn attach(cluster: &ClusterService, spec: RevisionSpec) -> RevisionSpec {
-    let needs_tables = {
-        let state = cluster.replica.state();
-        let is_new = state.apps().latest(&spec.app).is_none_or(|(_, latest)| *latest.spec != spec);
-        is_new && state.level().has(Feature::RecoveryTables)
-    };
-    if needs_tables { run_blocking(|| spec.with_recovery_tables()) } else { spec }
+    let is_new = cluster.replica.state().apps().latest(&spec.app).is_none_or(|(_, latest)| *latest.spec != spec);
+    if is_new { run_blocking(|| spec.with_recovery_tables()) } else { spec }
 }
 
 pub(crate) fn read(

@@ -14,7 +14,6 @@ use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::{moves, reshaping};
-use rekindle_statemachine::features::{Feature, Level};
 use rekindle_statemachine::shared::Shared;
 
 use super::changes::{Change, Position, Variant};
@@ -34,8 +33,6 @@ pub(crate) struct Candidate {
     /// The session after the move, if that changes more than its revision.
     pub(crate) moved: Option<AppSession>,
     patches: NewPatches,
-    /// The feature level lets the session record a doubt.
-    stores_doubt: bool,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -112,12 +109,7 @@ impl From<Finding> for Verdict {
 
 impl Prospects {
     /// Both specs are those of the session's workflow.
-    pub(crate) fn new(
-        change: Arc<Change>,
-        session: &AppSession,
-        specs: (&RevisionSpec, &RevisionSpec),
-        level: Level,
-    ) -> Self {
+    pub(crate) fn new(change: Arc<Change>, session: &AppSession, specs: (&RevisionSpec, &RevisionSpec)) -> Self {
         let (mut candidates, mut obstacle, mut borders) = (VecDeque::new(), Obstacle::default(), Vec::new());
         let has_run = session.placement.epoch.0 > 0;
         let unpatched = change.unpatched.as_ref().map_err(Clone::clone);
@@ -126,8 +118,8 @@ impl Prospects {
         if let Some(variant) = change.patched.as_ref().filter(|_| has_run)
             && check_protocol(session, specs, variant).is_ok()
         {
-            let fitting = |past| candidate(&change, (variant, past), session, specs, level).ok();
-            if level.has(Feature::UncheckedPasts) && change.is_late(session.has_unchecked_past) {
+            let fitting = |past| candidate(&change, (variant, past), session, specs).ok();
+            if change.is_late(session.has_unchecked_past) {
                 candidates.extend(fitting(None).map(|it| Candidate { patches: NewPatches::Late, ..it }));
             } else {
                 let name = |it: Candidate, role| declared_name(it.network.role_name(role)).to_owned();
@@ -143,7 +135,7 @@ impl Prospects {
                 if has_run && (!is_same || session.host().is_some()) {
                     borders = reshaping::open_borders(session, specs.0, &variant.renumbered);
                 }
-                match candidate(&change, (variant, None), session, specs, level) {
+                match candidate(&change, (variant, None), session, specs) {
                     Ok(candidate) => match candidate.position.doubt.as_ref().filter(|doubt| doubt.is_miscount()) {
                         Some(doubt) => {
                             obstacle = doubt.into();
@@ -279,7 +271,7 @@ impl Candidate {
     /// `None` if only the session's revision changes. `session` has the binding that it is to get.
     pub(crate) fn command(self, session: &AppSession, (revision, target): (RevisionId, &RevisionSpec)) -> Option<Move> {
         let Position { places, doubt } = self.position;
-        let doubt = doubt.filter(|_| self.stores_doubt).map(|doubt| doubt.to_string()).unwrap_or_default();
+        let doubt = doubt.map(|doubt| doubt.to_string()).unwrap_or_default();
         self.moved.is_some().then(|| Move {
             id: session.id.clone(),
             tried_at: (session.generation, session.placement.epoch, session.revision),
@@ -340,7 +332,6 @@ fn candidate(
     (variant, restarted): (&Variant, Option<Past>),
     session: &AppSession,
     specs: (&RevisionSpec, &RevisionSpec),
-    level: Level,
 ) -> Result<Candidate, Obstacle> {
     let (compiled, current) = (variant.compiled.clone(), session.network(specs.0));
     let unchanged = |network: &Shared<Network>| Candidate {
@@ -349,20 +340,12 @@ fn candidate(
         position: Position::default(),
         moved: None,
         patches: NewPatches::Absent,
-        stores_doubt: level.has(Feature::UncheckedPasts),
     };
     if session.placement.epoch.0 == 0 {
         return Ok(unchanged(&compiled));
     }
-    if variant.renumbered == *current && (session.reshape.is_none() || !level.has(Feature::Moves)) {
+    if variant.renumbered == *current && session.reshape.is_none() {
         return Ok(unchanged(current));
-    }
-    if !level.has(Feature::Moves) {
-        return Err(format!(
-            "a session moves to another protocol at once only from feature level {} on",
-            Feature::Moves.since()
-        )
-        .into());
     }
     let patches = if restarted.is_some() { NewPatches::Optional } else { NewPatches::Absent };
     let position = if restarted.is_none() && reshaping::has_same_machines(&variant.renumbered, current) {

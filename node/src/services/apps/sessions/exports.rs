@@ -90,7 +90,7 @@ impl Exported {
         } else {
             // As for a restored session, the generation is new.
             let generation = Generation(rand::random::<u32>().into());
-            (Circumstances::plain(generation), snapshots::decode(state, Level::HIGHEST)?)
+            (Circumstances::plain(generation), snapshots::decode(state)?)
         };
         let session = saved.for_trial(SessionId(id)).ok_or_else(|| RequestError::invalid("the snapshot is damaged"))?;
         Ok(Exported { circumstances, session, app: saved.app, external: saved.external })
@@ -123,7 +123,7 @@ impl Exported {
         let compile = |off| std::future::ready(sizes::compile_here(workflow, &sizes::kept(workflow, current), off));
         let change = changes.between(current, workflow, compile).await.map_err(|error| differs(error.to_string()))?;
         let is_new = self.circumstances.epoch.0 == 0;
-        let prospects = Prospects::new(change, &self.session, (&spec, workflow), Level::HIGHEST).with_old_code(false);
+        let prospects = Prospects::new(change, &self.session, (&spec, workflow)).with_old_code(false);
         if !roles.is_empty() && !workflow.is_plain {
             // A service's copy of the protocol may be outdated where it concerns only other roles.
             let is_own = prospects.concerns(|role| roles.contains(role));

@@ -7,7 +7,6 @@ use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::forks::{Fork, Relative, Relatives};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::saved::Saved;
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{Generation, SessionId};
 
 use super::lookup::{self, Found};
@@ -32,9 +31,7 @@ pub(super) async fn plan(
         let relatives = Relatives { original: original.clone(), others };
         match run_blocking(|| source.fork(spec, &relatives, rand::random(), now)) {
             Ok(mut fork) => {
-                if cluster.replica.state().level().has(Feature::Matching) {
-                    fork.renew_uuids();
-                }
+                fork.renew_uuids();
                 return Ok(fork);
             }
             Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),

@@ -7,24 +7,21 @@ use rekindle_statemachine::access::{Access, Permission};
 use rekindle_statemachine::apps::cursors;
 use rekindle_statemachine::apps::revision::{Revision, RevisionSpec, unknown_app};
 use rekindle_statemachine::apps::session::AppSession;
-use rekindle_statemachine::features::Feature;
 
 use super::lookup::Found;
 use crate::services::cluster::ClusterService;
 
 const MAX_SCHEMAS_BYTES: usize = 1 << 20;
 
-/// Validates the schemas and adds them to `spec`. They are only descriptive, so they are dropped if the feature level is too low.
-pub(crate) fn attach(cluster: &ClusterService, spec: &mut RevisionSpec, schemas: String) -> Result<(), RequestError> {
+/// Validates the schemas and adds them to `spec`.
+pub(crate) fn attach(spec: &mut RevisionSpec, schemas: String) -> Result<(), RequestError> {
     if schemas.len() > MAX_SCHEMAS_BYTES {
         return Err(RequestError::invalid(format!("the app's schemas exceed {MAX_SCHEMAS_BYTES} bytes")));
     }
     if !schemas.is_empty() && serde_json::from_str::<serde_json::Map<String, serde_json::Value>>(&schemas).is_err() {
         return Err(RequestError::invalid("the app's schemas are not a JSON object"));
     }
-    if cluster.replica.state().level().has(Feature::Extensions) {
-        spec.schemas = schemas;
-    }
+    spec.schemas = schemas;
     Ok(())
 }
 

@@ -4,14 +4,12 @@ use rekindle_proto::v1;
 use rekindle_protocol::network::declared_name;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::AppSession;
-use rekindle_statemachine::features::Feature;
 
 use crate::services::cluster::ClusterService;
 
 /// Whether another service than the leading one has a newer version than the session is bound to.
 pub(super) fn has_newer_service(cluster: &ClusterService, session: &AppSession, spec: &RevisionSpec) -> bool {
-    let can_move = cluster.replica.state().level().has(Feature::GuardedRepairs);
-    can_move && session.binding.versions.keys().any(|role| newer_version(cluster, session, spec, role).is_some())
+    session.binding.versions.keys().any(|role| newer_version(cluster, session, spec, role).is_some())
 }
 
 /// The newest version that has workers for a role outside the leading service, if the session is bound to an older one.

@@ -42,7 +42,7 @@ pub(crate) async fn repair(
     request.ask_again.append(&mut options.ask_again);
     let steps: Vec<String> = given(&options.step).map(str::to_owned).into_iter().chain(request.steps.clone()).collect();
     options.step = steps.first().cloned().unwrap_or_default();
-    check(cluster, &request, &options).map_err(RequestError::invalid)?;
+    check(&request, &options).map_err(RequestError::invalid)?;
     let v1::AppRepairRequest { keep: kept, ask_again: asked_again, since_ms, until_ms, new_uuids, .. } = request;
     let found = lookup::find(cluster, &SessionId(options.id.clone()), None).await?;
     let mut repair = RepairOptions { kept, asked_again, renews_uuids: new_uuids, ..RepairOptions::default() };
@@ -51,8 +51,7 @@ pub(crate) async fn repair(
         return rewinds::go_back(service, caller, &found, &options, Some((repair, &named[..]))).await;
     }
     let (role, name, time) = (given(&options.role), &*options.step, EntryTime(since_ms)..EntryTime(until_ms));
-    let has_children = request.children && cluster.replica.state().level().has(Feature::GuardedRepairs);
-    let selection = Selection { role, name, has_children, time, upgrades: options.upgrade };
+    let selection = Selection { role, name, has_children: request.children, time, upgrades: options.upgrade };
     let runs = find_runs(cluster, &found, &selection).await?;
     if let Some(reply) = skip(&found, &runs) {
         return Ok(reply);
@@ -67,19 +66,10 @@ pub(crate) async fn repair(
     rewinds::go_back(service, caller, &found, &options, Some((repair, &named[..]))).await
 }
 
-fn check(
-    cluster: &ClusterService,
-    request: &v1::AppRepairRequest,
-    options: &v1::AppRewindRequest,
-) -> Result<(), String> {
-    let (level, names) = (cluster.replica.state().level(), request.keep.iter().chain(&request.ask_again));
+fn check(request: &v1::AppRepairRequest, options: &v1::AppRewindRequest) -> Result<(), String> {
+    let names = request.keep.iter().chain(&request.ask_again);
     if options.step.is_empty() || request.steps.iter().any(String::is_empty) {
         Err("a repair needs a step\nhint: name it with `--step`".to_owned())
-    } else if !level.has(Feature::Repairs) {
-        Err(format!("a repair needs feature level {}: finish the upgrade first", Feature::Repairs.since()))
-    } else if (request.new_uuids || !request.steps.is_empty()) && !level.has(Feature::GuardedRepairs) {
-        let level = Feature::GuardedRepairs.since();
-        Err(format!("`new_uuids` and several steps need feature level {level}: finish the upgrade first"))
     } else if !options.fork_as.is_empty() {
         Err("a repair keeps the session's id".to_owned())
     } else if names.chain(&request.steps).map(|it| it.len() + 1).sum::<usize>() > SUPPLIED_BYTES {
@@ -194,9 +184,6 @@ pub(crate) fn resume(cluster: &ClusterService, request: v1::AppControlRequest) -
     } = request;
     let problem = if !is_resume || rollback || accept_changes {
         "`keep`, `ask_again` and `confirm` apply only to `resume`, without `accept_changes` or `rollback`".to_owned()
-    } else if !cluster.replica.state().level().has(Feature::GuardedRepairs) {
-        let level = Feature::GuardedRepairs.since();
-        format!("a resume with `keep` or `ask_again` needs feature level {level}\nhint: repeat the repair with them")
     } else if kept.iter().chain(&asked_again).chain(&confirmed).map(|it| it.len() + 1).sum::<usize>() > SUPPLIED_BYTES {
         format!("the names exceed {} KiB", SUPPLIED_BYTES >> 10)
     } else {

@@ -7,7 +7,6 @@ use rekindle_statemachine::apps::command::{AppCommand, Resolve};
 use rekindle_statemachine::apps::resolutions::open_steps;
 use rekindle_statemachine::apps::rollback::AffectedStep;
 use rekindle_statemachine::apps::{history, limits};
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable::excerpt;
 use tokio::sync::Mutex;
@@ -37,10 +36,6 @@ pub(crate) async fn resolve(
     }
     let _turn = TURN.lock().await;
     cluster.consensus.read_barrier().await?;
-    if !cluster.replica.state().level().has(Feature::Repairs) {
-        let level = Feature::Repairs.since();
-        return Err(RequestError::invalid(format!("`resolve` needs feature level {level}: finish the upgrade first")));
-    }
     if cluster.replica.state().has_accepted(request_id) {
         return Ok(v1::AppResolveReply::default());
     }

@@ -9,7 +9,6 @@ use rekindle_statemachine::apps::command::Refusal;
 use rekindle_statemachine::apps::limits::{BLOB_BYTES, INLINE_BYTES, SAVED_BYTES, VALUE_BYTES};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::saved::{Restore, Saved};
-use rekindle_statemachine::features::{Feature, Level};
 use rekindle_statemachine::ids::SessionId;
 
 use super::exports::EXPORT;
@@ -22,21 +21,14 @@ use crate::services::apps::values::{self, Uploads};
 use crate::services::cluster::ClusterService;
 
 /// The format of an exported session. The encoded bytes are followed by their BLAKE3 checksum.
-const STATE: Format = Format::file("snapshot of an app session", 1);
-/// The same encoding from [`Feature::Ledger`] on. Its version keeps out earlier releases, which would skip the fields that they do not know.
-const LEDGER_STATE: Format = Format::file("snapshot of an app session", 2);
-/// Likewise from [`Feature::Matching`] on.
-const MATCHING_STATE: Format = Format::file("snapshot of an app session", 3);
-/// Likewise from [`Feature::Stops`] on. At level 10 it may also hold what that level has added, which release 0.6.0 cannot decode.
-const STOPS_STATE: Format = Format::file("snapshot of an app session", 4);
-/// Likewise from [`Feature::SnapshotVersion5`] on.
-const LEVEL_11_STATE: Format = Format::file("snapshot of an app session", 5);
-const FORMATS: [(Format, Feature); 5] = [
-    (LEVEL_11_STATE, Feature::SnapshotVersion5),
-    (STOPS_STATE, Feature::Stops),
-    (MATCHING_STATE, Feature::Matching),
-    (LEDGER_STATE, Feature::Ledger),
-    (STATE, Feature::Applications),
+const STATE: Format = Format::file(STATE_NAME, 5);
+const STATE_NAME: &str = "snapshot of an app session";
+/// The snapshots of releases 0.2.0 to 0.7.0. They have the same encoding, without the later fields.
+const EARLIER_STATES: [Format; 4] = [
+    Format::file(STATE_NAME, 1),
+    Format::file(STATE_NAME, 2),
+    Format::file(STATE_NAME, 3),
+    Format::file(STATE_NAME, 4),
 ];
 /// An export is retried, because the session may replace a checkpoint and delete its blob before the blob is copied.
 const MAX_ATTEMPTS: usize = 10;
@@ -83,9 +75,7 @@ async fn read(cluster: &ClusterService, id: &SessionId) -> Result<Saved, Request
 
 async fn export(cluster: &ClusterService, id: &SessionId, mut saved: Saved) -> Result<v1::AppSnapshot, RequestError> {
     load_values(cluster, id, &mut saved).await?;
-    let level = cluster.replica.state().level();
-    let format = FORMATS.into_iter().find(|(_, feature)| level.has(*feature)).map_or(STATE, |(format, _)| format);
-    Ok(seal(run_blocking(|| format.encode(&saved)), saved))
+    Ok(seal(run_blocking(|| STATE.encode(&saved)), saved))
 }
 
 /// Replaces the blob references in a saved session by their values.
@@ -134,8 +124,7 @@ pub(crate) async fn restore<F: Future<Output = Result<AppReply, RequestError>>>(
     commit: impl FnOnce(Restore) -> F,
 ) -> Result<AppReply, RequestError> {
     cluster.consensus.read_barrier().await?;
-    let level = cluster.replica.state().level();
-    let (id, mut saved) = (SessionId(request.id), run_blocking(|| decode(&request.state, level))?);
+    let (id, mut saved) = (SessionId(request.id), run_blocking(|| decode(&request.state))?);
     let app = saved.app.clone();
     if app != request.app && saved.name() != request.app {
         return Err(RequestError::invalid(format!(
@@ -195,24 +184,15 @@ pub(super) fn verified(bytes: &[u8]) -> Result<&[u8], RequestError> {
     Ok(whole.ok_or_else(|| RequestError::invalid("the snapshot is damaged: its checksum does not match"))?.0)
 }
 
-pub(super) fn decode(bytes: &[u8], level: Level) -> Result<Saved, RequestError> {
+pub(super) fn decode(bytes: &[u8]) -> Result<Saved, RequestError> {
     let state = verified(bytes)?;
     if state.first() == Some(&EXPORT.version()) {
         return Err(RequestError::invalid(
             "a file of `session export` can only be replayed\nhint: take one with `rekindle session snapshot`",
         ));
     }
-    let known = FORMATS.into_iter().find(|(format, _)| state.first() == Some(&format.version()));
-    let (format, feature) = known.unwrap_or(FORMATS[0]);
+    let format = EARLIER_STATES.into_iter().find(|format| state.first() == Some(&format.version())).unwrap_or(STATE);
     let mut saved: Saved = format.decode(state).map_err(|error| RequestError::invalid(error.to_string()))?;
-    if !level.has(feature) {
-        let message = format!(
-            "the snapshot needs feature level {}, and the cluster is at {level}\n\
-             hint: `rekindle cluster level` shows why the level is not raised",
-            feature.since()
-        );
-        return Err(RequestError::Unfit { reason: "LEVEL", message });
-    }
     // Reject blob references, which would let the session read another session's blob.
     if saved.values_mut().iter().any(|value| value.content_type == REFERENCE) {
         return Err(RequestError::invalid("the snapshot is damaged: it refers to a blob store"));

@@ -12,7 +12,6 @@ use rekindle_statemachine::apps::session::{AppSession, Binding, SessionHead};
 use rekindle_statemachine::apps::successors::destination;
 use rekindle_statemachine::apps::transfers::{Transfer, Upgrade};
 use rekindle_statemachine::command::{Command, Rejection, Reply};
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Generation;
 use tokio::time::{Instant, timeout};
 
@@ -219,9 +218,6 @@ async fn plan(
         return Ok((finding, command.into_iter().collect()));
     }
     let level = cluster.replica.state().level();
-    if session.reshape.is_some() && !level.has(Feature::Moves) {
-        return Ok((Finding::Unchecked("it waits for a resize or an upgrade".to_owned()), Vec::new()));
-    }
     // A change at the head of a loop would need the old code to get there.
     let prospects = compatibility::prospects(cluster, &rebound, (spec, target)).await?.with_old_code(false);
     let waits = cluster.replica.apps().rollouts.expect_waits(revision, session.generation);

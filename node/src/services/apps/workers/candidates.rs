@@ -16,7 +16,6 @@ use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::{AppSession, Binding};
 use rekindle_statemachine::apps::{Apps, SessionRef};
-use rekindle_statemachine::features::Feature;
 use tokio::time::timeout;
 
 use super::{borrowing, promotion, registration, releases};
@@ -78,7 +77,6 @@ async fn revision(
     caller: &Caller,
     request: v1::CandidateRequest,
 ) -> Result<RevisionSpec, RequestError> {
-    registration::await_level(cluster, Feature::Candidates, "candidates").await?;
     let v1::CandidateRequest { revision, roles, nonce } = request;
     if roles.is_empty() {
         return Err(RequestError::invalid("a candidate has to name its roles"));

@@ -8,7 +8,6 @@ use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::attachment::{Bearer, CandidateId, RunId, Service, WorkerClaim, WorkerRefusal};
 use rekindle_statemachine::apps::limits::{LABEL_BYTES, VERSION_BYTES};
 use rekindle_statemachine::apps::model::{Limit, Policy};
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::printable::excerpt;
 use serde::{Deserialize, Serialize};
 
@@ -62,8 +61,6 @@ pub(crate) fn admit(state: &StateMachine, claim: WorkerClaim, now_ms: u64) -> Re
             && service.roles == claim.roles
             && service.version.len() <= VERSION_BYTES
             && service.check_limits().is_ok()
-            && (state.level().has(Feature::Bindings) || (service.run.is_none() && service.limits.is_empty()))
-            && (state.level().has(Feature::Candidates) || service.candidate.is_none())
     };
     let Registration { service, revision } =
         serde_json::from_str(&claim.registration).ok().filter(fits).ok_or_else(|| {

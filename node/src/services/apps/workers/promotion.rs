@@ -14,7 +14,6 @@ use rekindle_statemachine::apps::command::{AppCommand, Refusal};
 use rekindle_statemachine::apps::model::{Binding, Rollout};
 use rekindle_statemachine::apps::revision::{Policy, RevisionId, RevisionSpec};
 use rekindle_statemachine::command::{Command, Rejection, Reply};
-use rekindle_statemachine::features::Feature;
 use tokio::time::{Instant, sleep};
 
 use super::borrowing::{self, has_workflow, has_workflows_of};
@@ -90,16 +89,13 @@ async fn store_rollout(
     services: &[Arc<Service>],
     new: Option<&Arc<Service>>,
 ) -> Result<(), RequestError> {
-    if !cluster.replica.state().level().has(Feature::Bindings) {
-        return Ok(());
-    }
     let now = cluster.replica.now();
     let apps = cluster.replica.state().apps().clone();
     let stored = apps.rollout(app).cloned().unwrap_or_default();
     let present: Vec<_> = services.iter().chain(new).cloned().collect();
     let mut rollout = stored.clone();
     if !rollout.has_versions() && present.iter().any(|service| service.run.is_none()) {
-        // Below feature level 8, only the revisions have recorded the order.
+        // In the state of release 0.4.0, only the revisions record the order.
         for (_, revision) in apps.revisions_of(app).filter(|(_, it)| it.spec.is_attached() && !it.spec.is_from_run()) {
             rollout.add(&Service::of(&revision.spec));
         }
@@ -125,8 +121,7 @@ async fn promote(
     let apps = cluster.replica.state().apps().clone();
     let Some((current, latest)) = apps.latest(app) else { return Ok(false) };
     let (runs, served): (Vec<_>, Vec<_>) = led(&apps, app, services).into_iter().partition(|(_, it)| it.is_from_run());
-    let may_borrow = cluster.replica.state().level().has(Feature::Bindings);
-    let Some((mut chosen, base)) = successor(&latest.spec, &served, services, may_borrow) else {
+    let Some((mut chosen, base)) = successor(&latest.spec, &served, services) else {
         let mut able = runs.iter().filter(|(_, it)| is_complete(it, services)).map(|(id, _)| *id);
         if let Some(run) =
             able.clone().next_back().filter(|_| latest.spec.is_from_run() && able.all(|id| id != current))
@@ -142,7 +137,7 @@ async fn promote(
     if lacks_workers && is_patient {
         lenders.insert(0, &latest.spec);
     }
-    if let Some(merged) = borrowing::complete(base, &lenders).filter(|_| may_borrow) {
+    if let Some(merged) = borrowing::complete(base, &lenders) {
         chosen = deploy(cluster, merged).await.unwrap_or(current);
     }
     if chosen != current {
@@ -179,7 +174,7 @@ async fn deploy(cluster: &ClusterService, spec: RevisionSpec) -> Option<Revision
     find()
 }
 
-/// Whether the app's latest revision came from a call of `app.run`. Below feature level 8 that was not recorded, and in an embedded
+/// Whether the app's latest revision came from a call of `app.run`. Release 0.4.0 did not record that, and in an embedded
 /// cluster a revision without a version counts as such until the app is served.
 fn belongs_to_runs(cluster: &ClusterService, apps: &Apps, app: &str) -> bool {
     let is_unrecorded = cluster.embedded_workers && !apps.rollout(app).is_some_and(Rollout::has_versions);
@@ -227,18 +222,17 @@ pub(super) fn led<'a>(apps: &'a Apps, app: &'a str, services: &[Arc<Service>]) -
     led
 }
 
-/// The revision of a service that new sessions should use. With `prefers_whole`, a part of a version does not replace all of it.
+/// The revision of a service that new sessions should use. A part of a version does not replace all of it.
 fn successor<'a>(
     latest: &RevisionSpec,
     led: &[(RevisionId, &'a RevisionSpec)],
     services: &[Arc<Service>],
-    prefers_whole: bool,
 ) -> Option<(RevisionId, &'a RevisionSpec)> {
     let version = |spec: &'a RevisionSpec| spec.attached.as_ref().map(|attached| &attached.version);
     let complete = led.iter().filter(|(_, revision)| is_complete(revision, services));
     let newest = complete.rev().reduce(|newer, older| {
         let has_more = has_workflows_of(older.1, newer.1) && !has_workflows_of(newer.1, older.1);
-        if prefers_whole && has_more && version(older.1) == version(newer.1) { older } else { newer }
+        if has_more && version(older.1) == version(newer.1) { older } else { newer }
     });
     // If every version lacks another service, sessions wait on the newest.
     newest.or(led.last().filter(|_| latest.is_attached())).copied()

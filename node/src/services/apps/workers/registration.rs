@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
@@ -12,8 +11,6 @@ use rekindle_statemachine::apps::attachment::{RunId, Service};
 use rekindle_statemachine::apps::command::{AppCommand, AppReply};
 use rekindle_statemachine::apps::revision::{RevisionSpec, unknown_role};
 use rekindle_statemachine::command::Duty;
-use rekindle_statemachine::features::Feature;
-use tokio::time::timeout;
 
 use super::claims::Registration;
 use super::{borrowing, promotion, status};
@@ -30,8 +27,6 @@ pub(super) const DEFAULT_VERSION: &str = "default";
 const MAX_AGENTS: usize = 8;
 /// A registration must fit into a worker's first frame.
 pub(super) const MAX_REGISTRATION_BYTES: usize = 32 << 10;
-/// A new cluster raises its feature level just after its first election.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>(
     cluster: &ClusterService,
@@ -39,13 +34,10 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
     request: v1::RegisterWorkerRequest,
     commit: impl FnOnce(AppCommand) -> F,
 ) -> Result<v1::RegisterWorkerReply, RequestError> {
-    await_level(cluster, Feature::AttachedWorkers, "attached workers").await?;
-    let has_bindings = cluster.replica.state().level().has(Feature::Bindings);
-    let run = (has_bindings && request.run != 0).then_some(RunId(request.run));
+    let run = (request.run != 0).then_some(RunId(request.run));
     let own = revision(cluster, caller, request, false).await?;
     let own = if run.is_some() { own.into_run() } else { own };
-    let limits = if has_bindings { own.limits.clone() } else { <_>::default() };
-    let service = Service { run, limits, ..Service::of(&own) };
+    let service = Service { run, limits: own.limits.clone(), ..Service::of(&own) };
     let warnings = own.schedules.iter().filter_map(schedules::warning).chain(ignored_option(cluster, &own)).collect();
     let mut reply =
         v1::RegisterWorkerReply { app: own.app.clone(), warnings, is_run: run.is_some(), ..Default::default() };
@@ -89,22 +81,6 @@ fn ignored_option(cluster: &ClusterService, revision: &RevisionSpec) -> Option<S
     is_ignored.then(|| format!("app `{}`: `stall_timeout` has no effect on an embedded cluster", revision.app))
 }
 
-/// `users` names what needs the feature.
-pub(super) async fn await_level(cluster: &ClusterService, feature: Feature, users: &str) -> Result<(), RequestError> {
-    let mut applied = cluster.replica.applied();
-    let level = || cluster.replica.state().level();
-    let raised = async { while !level().has(feature) && applied.changed().await.is_ok() {} };
-    timeout(LEVEL_TIMEOUT, raised).await.map_err(|_| {
-        let message = format!(
-            "{users} need feature level {}, and the cluster is at {}\n\
-             hint: finish the upgrade; `rekindle cluster level` shows why the level is not raised",
-            feature.since(),
-            level()
-        );
-        RequestError::Unfit { reason: "LEVEL", message }
-    })
-}
-
 /// The revision that the worker's own manifest describes. A check `keeps_sources`, from which it derives the patch to write.
 pub(super) async fn revision(
     cluster: &ClusterService,
@@ -135,7 +111,7 @@ pub(super) async fn revision(
         Some(role) => return Err(unknown_role(role, &known).into()),
         None => {}
     }
-    interface::attach(cluster, &mut spec, schemas)?;
+    interface::attach(&mut spec, schemas)?;
     // The other services of the app may hold worker tokens, even if this one does not.
     spec.confines_children = access.worker.is_some() || !(roles.is_empty() || caller.is_anonymous());
     let version = if request.version.is_empty() { DEFAULT_VERSION } else { &request.version };

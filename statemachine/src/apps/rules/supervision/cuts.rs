@@ -8,9 +8,10 @@ use super::journals::{release_outputs, store_checkpoint};
 use super::late_answers::{ASKED_AGAIN, passed_waits};
 use super::trace::Trace;
 use super::withdrawals;
+use crate::apps::model::interactions::ledger::{Link, Withdrawn};
 use crate::apps::model::{
     AppEffect, AppSession, Attempt, BACKOFF_KEY, Change, Cut, Decision, Event, FiredTimer, Origin, Recovery,
-    RevisionSpec, Rewind, Rollback, Signal, limits,
+    RevisionSpec, Rewind, Rollback, Rollbacks, Signal, limits,
 };
 use crate::apps::rules::children::{drop_child, transfer_child};
 use crate::apps::rules::signals::links;
@@ -73,16 +74,21 @@ fn cut(
         let links = Trace::of(spec, session.network(spec), &journals)
             .links(&rollback.cuts, session.placement.rules().ordered_claims);
         let timers = withdrawals::recorded_timers(&rollbacks);
-        let terms = rollback.terms.clone().unwrap_or_default();
-        terms.filter_signals(&mut session.signals.buffered);
-        let withdrawn = rollbacks.displace(&mut rollback, execution, (session.past.roles.len(), &links), |cut| {
-            withdraw_answers(&mut session.signals.buffered, cut);
-            let (removed, open) = cut_journal(session, cut, origin);
-            withdrawals::cut(session, cut, &removed, &timers);
-            (removed, open)
-        });
-        terms.filter_signals(&mut session.signals.buffered);
-        for number in terms.dropped {
+        let dropped = rollback.terms.as_ref().map(|terms| terms.dropped.clone()).unwrap_or_default();
+        let roles = session.past.roles.len();
+        let withdrawn = cut_with_signals(
+            &mut rollbacks,
+            (&mut rollback, execution),
+            (roles, &links),
+            session,
+            |session| &mut session.signals.buffered,
+            |session, cut| {
+                let (removed, open) = cut_journal(session, cut);
+                withdrawals::cut(session, cut, &removed, &timers);
+                (removed, open)
+            },
+        );
+        for number in dropped {
             release_reply(session, number, Err(ASKED_AGAIN.to_owned()));
         }
         if session.placement.rules().loss_reports {
@@ -91,7 +97,8 @@ fn cut(
         withdrawals::withdraw(session, withdrawn);
     } else {
         rollbacks.cut(&mut rollback, execution, |cut| {
-            let (removed, open) = cut_journal(session, cut, origin);
+            let (removed, open) = cut_journal(session, cut);
+            repeat_signals(&mut session.signals.buffered, cut, &removed, origin);
             repeat_timers(session, cut, &removed, origin);
             (removed, open)
         });
@@ -106,6 +113,30 @@ fn cut(
     session.past.rollbacks = Some(rollbacks);
     session.measure();
     session.notify(effects);
+}
+
+/// Applies a rollback to a ledger and to the buffered signals, which the agent and the nodes have to do alike.
+///
+/// `cut_journal` cuts a role's journal in `owner`, and returns the removed events and its open attempts.
+pub fn cut_with_signals<Owner>(
+    ledger: &mut Rollbacks,
+    (rollback, execution): (&mut Rollback, &str),
+    (roles, links): (usize, &[Link]),
+    owner: &mut Owner,
+    signals_of: fn(&mut Owner) -> &mut Vec<Signal>,
+    mut cut_journal: impl FnMut(&mut Owner, &Cut) -> (Vec<Event>, Vec<Attempt>),
+) -> Vec<Withdrawn> {
+    let origin = rollback.origin;
+    let terms = rollback.terms.clone().unwrap_or_default();
+    terms.filter_signals(signals_of(owner));
+    let withdrawn = ledger.displace(rollback, execution, (roles, links), |cut| {
+        withdraw_answers(signals_of(owner), cut);
+        let (removed, open) = cut_journal(owner, cut);
+        repeat_signals(signals_of(owner), cut, &removed, origin);
+        (removed, open)
+    });
+    terms.filter_signals(signals_of(owner));
+    withdrawn
 }
 
 /// Gives a rollback the time of the recovery that it belongs to. It counts as another recovery, because it restarts other roles.
@@ -135,7 +166,7 @@ fn note_recovery(session: &mut AppSession, rollback: &mut Rollback, previous: Op
     }
 }
 
-fn cut_journal(session: &mut AppSession, cut: &Cut, origin: Origin) -> (Vec<Event>, Vec<Attempt>) {
+fn cut_journal(session: &mut AppSession, cut: &Cut) -> (Vec<Event>, Vec<Attempt>) {
     for (to, role) in (0..).map(RoleId).zip(&mut session.past.roles) {
         role.journal.stored.retain(|stored| stored.from != cut.role || stored.index <= cut.sent.get(to));
     }
@@ -146,7 +177,6 @@ fn cut_journal(session: &mut AppSession, cut: &Cut, origin: Origin) -> (Vec<Even
         withdraw_answers(&mut session.signals.buffered, cut);
         withdraw_waits(session, cut.role);
     }
-    repeat_signals(&mut session.signals.buffered, cut, &removed, origin);
     (removed, open)
 }
 
@@ -162,12 +192,12 @@ fn repeat_timers(session: &mut AppSession, cut: &Cut, removed: &[Event], origin:
 }
 
 /// Deletes the buffered answers to an external role's question. An answer for a role with code identifies its subject, so it stays.
-pub fn withdraw_answers(signals: &mut Vec<Signal>, cut: &Cut) {
+pub(super) fn withdraw_answers(signals: &mut Vec<Signal>, cut: &Cut) {
     signals.retain_mut(|signal| signal.role != cut.role || signal.question.take().is_none() || !cut.is_external);
 }
 
 /// Buffers the signals among a role's removed events again. An answer counts only for the question that was shown.
-pub fn repeat_signals(signals: &mut Vec<Signal>, cut: &Cut, removed: &[Event], origin: Origin) {
+pub(super) fn repeat_signals(signals: &mut Vec<Signal>, cut: &Cut, removed: &[Event], origin: Origin) {
     let mut follows_message = false;
     signals.extend(removed.iter().filter_map(|event| {
         follows_message |= matches!(event, Event::Received { .. });

@@ -21,6 +21,11 @@ async def visit(ctx, text: str):
 
 
 @app.workflow
+async def count(ctx, text: str):
+    return await ctx.step("count", len, text)
+
+
+@app.workflow
 async def busy(ctx, text: str):
     """Its later steps push the child out of its timeline."""
     await ctx.call(nest, (text, 0))
