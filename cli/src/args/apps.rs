@@ -330,6 +330,12 @@ pub(crate) enum AppSession {
         fork_as: String,
         #[command(flatten)]
         point: RewindPoint,
+        /// A later signal that counts in the fork too, by its name or number. Repeatable
+        #[arg(long, value_name = "NAME")]
+        keep: Vec<String>,
+        /// A later signal that the fork waits for again. Repeatable
+        #[arg(long, value_name = "NAME")]
+        ask_again: Vec<String>,
         /// Print which roles would go back, how far and why, and start nothing
         #[arg(long)]
         dry_run: bool,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import re
 from dataclasses import replace
 from random import Random
@@ -22,6 +23,7 @@ _EVICTION_WAIT = 1
 _OWN_PAUSE = "the oracle's client"
 _RESUME_WARNING = "may have taken effect, and a resume runs it again"
 _FORK_PREFIX = "fork-"
+_UNDECIDED_ANSWER = re.compile(r"`--keep ([^`]+)` if that answer")
 _FIRST_CALL = re.compile(r"rolled back across step `([^`]*)`()")
 _AFFECTED_CALL = re.compile(r"step `([^`]*)` \[(\S+)\]")
 
@@ -142,7 +144,13 @@ class Operator:
         await self._halt()
         await self._session.wait_for_late_steps(self._outages.killer)
         original = replace(self._evidence, events=list(self._evidence.events))
-        fork = await self._handle.fork(_FORK_PREFIX + self._handle.id, **self._target())
+        start = functools.partial(self._handle.fork, _FORK_PREFIX + self._handle.id, **self._target())
+        try:
+            fork = await start()
+        except rekindle.InvalidRequest as refusal:
+            if not (answers := _UNDECIDED_ANSWER.findall(str(refusal))):
+                raise
+            fork = await start(keep=answers)
         if not self._plan.trigger and self._random.random() < 0.3:
             await self._handle.delete()
         return Evidence(fork.id, original=original)

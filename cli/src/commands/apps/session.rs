@@ -148,9 +148,14 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
                 let id = args.session.as_deref().unwrap_or_default();
                 repair::resolve(&client, id, args.step(), &args.reason, output).await?;
             }
-            AppSession::Fork { session, fork_as, point, dry_run } => {
-                let request = rewind::request(session, point, *dry_run);
-                rewind::run(&client, v1::AppRewindRequest { fork_as: fork_as.clone(), ..request }, output).await?;
+            AppSession::Fork { session, fork_as, point, keep, ask_again, dry_run } => {
+                let request = v1::AppRewindRequest {
+                    fork_as: fork_as.clone(),
+                    keep: keep.clone(),
+                    ask_again: ask_again.clone(),
+                    ..rewind::request(session, point, *dry_run)
+                };
+                rewind::run(&client, request, output).await?;
             }
         }
         Ok(ExitCode::SUCCESS)

@@ -92,7 +92,7 @@ pub(super) fn signalled(role: Option<&str>, label: &str, is_buffered: bool) -> S
         return sent;
     }
     format!(
-        "{sent}; no question is open, so the signal is buffered and will answer the next one\n\
+        "{sent}; no open question takes it, so the signal is buffered for the next one that does\n\
          hint: with `--question NUMBER`, a signal is rejected unless that question is open"
     )
 }

@@ -533,13 +533,20 @@ class AsyncHandle(_BaseHandle[Result]):
         return rollbacks.rollback(reply.plan)
 
     async def fork(
-        self, id: str | None = None, role: str | None = None, *, step: str | None = None, upgrade: bool = False
+        self,
+        id: str | None = None,
+        role: str | None = None,
+        *,
+        step: str | None = None,
+        upgrade: bool = False,
+        keep: Sequence[str | int] = (),
+        ask_again: Sequence[str | int] = (),
     ) -> AsyncHandle:
         """Like `rewind`, in a new session with this id. This session is unchanged, and may have finished."""
         id = str(uuid.uuid4()) if id is None else id
-        reply = await self._call(
-            Attempts(self._router), "Rewind", rollbacks.request(self.id, id, role, step, upgrade, False)
-        )
+        request = rollbacks.request(self.id, id, role, step, upgrade, False)
+        repairs.add_answers(request, keep, ask_again)
+        reply = await self._call(Attempts(self._router), "Rewind", request)
         return type(self)(self._router, id, self._annotation, reply.created)
 
     async def upgrade(self, *, force: bool = False) -> None:

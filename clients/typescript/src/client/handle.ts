@@ -286,9 +286,9 @@ export class Handle<Result = unknown> {
   }
 
   /** Like `rewind`, in a new session with this id. This session is unchanged, and may have finished. */
-  async fork(id: string, { role, step, upgrade }: RewindOptions = {}): Promise<Handle<Result>> {
+  async fork(id: string, { role, step, upgrade, keep, askAgain }: RewindOptions & AnswerOptions = {}): Promise<Handle<Result>> {
     if (!id) throw new InvalidRequest("the id of a fork is empty");
-    const reply = await this.#router.unary("Rewind", { id: this.id, role, step, upgrade, forkAs: id });
+    const reply = await this.#router.unary("Rewind", { id: this.id, role, step, upgrade, keep, askAgain, forkAs: id });
     return new Handle(this.#router, id, reply.created);
   }
 

@@ -19,7 +19,7 @@ export interface RepairOptions {
   undone?: string[];
 }
 
-/** The options of `rewind` and `repair`, and of `resume` after the pause of a repair. */
+/** The options of `rewind`, `repair` and `fork`, and of `resume` after the pause of a repair. */
 export interface AnswerOptions {
   /** The later signals and external roles' messages that still count, by name or number, and "callback" for callbacks and links. */
   keep?: string[];

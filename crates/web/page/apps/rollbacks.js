@@ -206,10 +206,10 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
     // The request confirms the child, so the session does not pause for it.
     const isConfirmed = (/** @type {Rollback["steps"][number]} */ it) => isChild && it.name === key && it.fate === "uncompensated";
     const fates = stepFates({ ...plan, steps: plan.steps.filter((it) => it.fate !== "undecided" && !isConfirmed(it)) });
-    const reason = await askForReason([describePlan(question, plan, fates), choices], act);
-    if (reason === undefined) return "";
     const outputs = plan.steps.some(({ fate }) => fate === "emitted") ? ["output"] : [];
-    await post("repair", { reason, ...chosenAnswers(answers), confirm: [...outputs, ...(isChild ? [key] : [])] }, result);
+    const reason = await askForReason([describePlan(question, plan, fates), outputs.map((_, at) => confirmBox(at, "An output")), choices], act);
+    if (reason === undefined) return "";
+    await post("repair", { reason, ...chosenAnswers(answers), confirm: [...confirmed(outputs), ...(isChild ? [key] : [])] }, result);
     return "Repair requested.";
   };
   const setResult = async () => {
@@ -220,8 +220,11 @@ export function rewindButtons({ id, finished_ms }, entry, perform) {
   const runAgain = () => repair(`Run ${isChild ? "child" : "step"} ${name} of session ${id} again?${caution}`, "Run it again");
   const fork = async () => {
     const { id: target, plan } = await post("fork", { dry_run: true });
-    if (!(await sure(describePlan(`Fork ${id} as ${target}, from before step ${name}?`, plan, stepFates(plan)), "Fork the session"))) return "";
-    await post("fork", { id: target });
+    const { answers, choices } = undecidedAnswers(plan);
+    const fates = stepFates({ ...plan, steps: plan.steps.filter((it) => it.fate !== "undecided") });
+    const question = html("span", {}, describePlan(`Fork ${id} as ${target}, from before step ${name}?`, plan, fates), choices);
+    if (!(await sure(question, "Fork the session"))) return "";
+    await post("fork", { id: target, ...chosenAnswers(answers) });
     location.hash = appSessionUrl(target);
     return "Fork requested.";
   };

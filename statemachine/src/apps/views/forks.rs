@@ -16,10 +16,10 @@ use self::inventory::{Footprint, Item};
 use self::line::{Line, is_past};
 pub use self::relatives::{Relative, Relatives};
 pub use self::sources::Source;
-use crate::apps::model::interactions::ledger::Kind;
+use crate::apps::model::interactions::ledger::{Choices, Kind};
 use crate::apps::model::{
-    AffectedStep, AppSession, Change, Event, FiredTimer, Original, RevisionSpec, Rewind, Rollback, Saved, Verdict,
-    limits,
+    AffectedStep, AppSession, Change, Event, FiredTimer, Original, RevisionSpec, Rewind, RewindOptions, Rollback,
+    Saved, Verdict, limits,
 };
 use crate::apps::rules::supervision::cuts;
 use crate::cluster::features::Feature;
@@ -37,6 +37,16 @@ pub struct Fork {
 }
 
 impl Fork {
+    /// Applies the operator's choices to the answers that the fork would use again. Returns an objection if one has no choice.
+    pub fn decide_answers(&mut self, choices: &Choices) -> Result<Option<String>, String> {
+        let network = &self.saved.network;
+        let steps = choices.decide_forked(&mut self.saved.signals, &self.plan.cuts, network)?;
+        let answers = Rollback { steps, ..self.plan.clone() };
+        let objection = RewindOptions::default().check_confirmed(&answers, network).err();
+        self.plan.steps.extend(answers.steps);
+        Ok(objection)
+    }
+
     /// Gives the roles UUIDs of their own past the line. It needs [`Feature::Matching`].
     pub fn renew_uuids(&mut self) {
         let rollbacks = self.saved.rollbacks.get_or_insert_default();

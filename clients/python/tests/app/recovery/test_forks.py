@@ -185,6 +185,25 @@ def test_forks_of_a_finished_session_replay_its_id_and_get_its_signals(client):
     assert result(fork.fork("tour-d", step="one")) == ["tour-d", "tour-d", 5, *[["tour-d", "tour-d"]] * 2]
 
 
+def test_an_approval_counts_in_a_fork_only_if_the_operator_keeps_it(cluster, client, tmp_path):
+    (tmp_path / "price").write_text("9")
+    original = client.start("trips.offer", str(tmp_path))
+    original.send("approve", "first")
+    assert result(original) == ["9", "first"]
+    (tmp_path / "price").write_text("900")
+    assert fates(plan_of(cluster, original, "--step", "price"))["approve"] == "undecided"
+    with pytest.raises(rekindle.InvalidRequest, match="`--keep approve` if that answer still counts"):
+        original.fork("refused-offer", step="price")
+    with pytest.raises(rekindle.UnknownSession):
+        client.session("refused-offer").status()
+
+    assert result(original.fork(step="price", keep=["approve"])) == ["900", "first"]
+    cluster.cli("session", "fork", original.id, "--as", "new-offer", "--step", "price", "--ask-again", "approve")
+    fork = client.session("new-offer")
+    fork.send("approve", "second", question=question(fork))
+    assert result(fork) == ["900", "second"]
+
+
 def test_a_callback_is_borrowed_only_with_its_answer(client, tmp_path):
     original = client.start("trips.invoice", str(tmp_path))
     first = question(original)

@@ -202,12 +202,11 @@ fn options(
     let options = RewindOptions { result, confirmed, undone, repair, answers, ..RewindOptions::default() };
     let names = options.confirmed.iter().chain(&options.undone).chain(&request.keep).chain(&request.ask_again);
     let bytes: usize = options.result.iter().chain(names).map(|it| it.len() + 1).sum();
+    let has_repair = options.result.is_some() || !options.confirmed.is_empty() || !options.undone.is_empty();
     let problem = match options.result.as_deref().map(serde_json::from_str::<serde::de::IgnoredAny>) {
         _ if bytes == 0 => return Ok(is_supported.then(|| Box::new(options))),
-        _ if !request.fork_as.is_empty() => {
-            "a fork takes no `result`, `confirm`, `undone`, `keep` or `ask_again`".to_owned()
-        }
-        _ if has_choices && options.answers.is_none() => {
+        _ if !request.fork_as.is_empty() && has_repair => "a fork takes no `result`, `confirm` or `undone`".to_owned(),
+        _ if has_choices && options.answers.is_none() && request.fork_as.is_empty() => {
             format!(
                 "`keep` and `ask_again` need feature level {}: finish the upgrade first",
                 Feature::ExplicitChoices.since()
@@ -302,18 +301,28 @@ async fn fork(
         saved.fork(rewind);
         Ok(Fork { saved, labels: original.labels, plan, borrowed: Vec::new() })
     };
+    let choices = Choices { kept: request.keep.clone(), asked_again: request.ask_again.clone() };
+    let refuse = |why: String| RequestError::invalid(format!("session `{}` was not forked: {why}", request.id));
+    let planned = planned.and_then(|mut fork| match fork.decide_answers(&choices).map_err(refuse)? {
+        Some(why) if !request.dry_run => Err(refuse(why)),
+        objection => Ok((fork, objection)),
+    });
     // A retry succeeds although the original has since moved on.
     let is_its_fork = |summary: Summary| summary.labels.get(ORIGINAL_LABEL) == Some(&request.id);
     if planned.is_err() && !request.dry_run && lookup::summary(cluster, &id).is_ok_and(is_its_fork) {
         return Ok(v1::AppRewindReply::default());
     }
-    let Fork { mut saved, mut labels, plan, borrowed } = planned?;
+    let (Fork { mut saved, mut labels, plan, borrowed }, objection) = planned?;
     // A kept checkpoint may have other sizes.
     if saved.network.patches != renumbered.patches {
         saved.network = Shared::new(Network { patches: renumbered.patches.clone(), ..(*saved.network).clone() });
     }
     let mut reply =
         v1::AppRewindReply { plan: Some(convert::fork(&plan, &borrowed, &roles(&saved, &spec))), ..Default::default() };
+    if let Some(why) = objection {
+        reply.warning = format!("needs a confirmation: {why}");
+        reply.needs_decision = true;
+    }
     if !request.dry_run {
         labels.retain(|key, _| {
             ![PARENT_LABEL, SCHEDULE_LABEL, RESTORED_LABEL, PAUSED_BY_RESTORE_LABEL].contains(&key.as_str())

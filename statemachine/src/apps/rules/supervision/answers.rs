@@ -1,8 +1,9 @@
-//! Finds the answers past the line of a repair or a rewind: signals, the messages of external roles, and callbacks. Their senders may have relied on
+//! Finds the answers past the line of a repair, a rewind or a fork: signals, the messages of external roles, and callbacks. Their senders may have relied on
 //! the wrong result, so an operator decides whether each still counts.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
+use rekindle_protocol::network::Network;
 
 use super::cuts::{repeat_signals, withdraw_answers};
 use super::late_answers::url_entry;
@@ -223,6 +224,31 @@ impl Preview<'_> {
         let made = made.map(|(role, (key, call))| Callback { role, call, is_past: is_past(role, key) });
         let displaced = self.ledger.leftovers().map(|(role, _, it)| Callback { role, call: &it.call, is_past: true });
         made.chain(displaced).filter(|it| it.call.kind() == Kind::Callback).collect()
+    }
+}
+
+impl Choices {
+    /// Decides about the answers that wait in a fork's buffer, and removes those that no longer count. Returns their entries of the plan.
+    pub(crate) fn decide_forked(
+        &self,
+        buffer: &mut Vec<Signal>,
+        cuts: &[Cut],
+        network: &Network,
+    ) -> Result<Vec<AffectedStep>, String> {
+        let mut entries = Vec::new();
+        for signal in buffer.iter().filter(|it| !it.has_subject() && cuts.iter().any(|cut| cut.role == it.role)) {
+            let fate = match self.of_signal(network.role_name(signal.role), signal, buffer)? {
+                None => Fate::Undecided,
+                Some(Choice::Keep) => Fate::Answered,
+                Some(Choice::AskAgain) if signal.label.starts_with(CALLBACK_PREFIX) => {
+                    return Err(EARLIER_CALLBACK.to_owned());
+                }
+                Some(Choice::AskAgain) => Fate::Withdrawn,
+            };
+            entries.push(signal.as_answer(fate));
+        }
+        buffer.retain(|signal| !entries.contains(&signal.as_answer(Fate::Withdrawn)));
+        Ok(entries)
     }
 }
 

@@ -173,3 +173,9 @@ async def rounds(ctx, place: str):
         receipts.append(await book(place, what))
         await ctx.checkpoint(receipts)
     return receipts
+
+
+@app.workflow
+async def offer(ctx, place: str):
+    price = await ctx.step("price", Path(place, "price").read_text, idempotent=True)
+    return [price, await ctx.signal("approve")]
