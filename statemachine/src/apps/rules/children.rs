@@ -15,7 +15,7 @@ use super::context::ApplyContext;
 use super::lifecycle::{holds, scheduling, starting};
 use crate::apps::model::interactions::children::ChildStage;
 use crate::apps::model::interactions::ledger::{LeftoverId, STARTED_KEY};
-use crate::apps::model::provenance::{Ancestor, PARENT_LABEL, Provenance, Starter};
+use crate::apps::model::provenance::{Ancestor, PARENT_LABEL, Provenance, RESTORED_LABEL, Starter};
 use crate::apps::model::session::with_suffix;
 use crate::apps::model::{
     AppEffect, AppSession, Change, Child, ChildOutcome, ChildRequest, Decision, FiredTimer, Parent, Payload, Record,
@@ -206,6 +206,7 @@ fn start_child(
 /// Handles a finished session: passes its outcome to its parent, and cancels its children.
 pub(crate) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, outcome: ChildOutcome) {
     let now = context.now;
+    let outcome_status = outcome.status;
     let tell = |parent: &mut SessionHead, effects: &mut Vec<AppEffect>| {
         let Some(at) = parent.children.unfinished.find(ChildStage::Started(session.generation)) else {
             return;
@@ -220,7 +221,15 @@ pub(crate) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, out
         // The parent may have finished first.
         drop(context.change_head(parent.generation, |parent, _, effects| tell(parent, effects)));
     }
-    cancel(context, &session.id, &session.children.unfinished);
+    // A restored child may have completed since the backup, and a cancellation would compensate it.
+    let spares_restored = outcome_status == Status::Terminated && context.level.has(Feature::ExplicitChoices);
+    let awaits_operator =
+        |child: &SessionHead| child.lifecycle.pause.is_some() && child.labels.contains_key(RESTORED_LABEL);
+    for child in session.children.unfinished.iter().filter_map(|child| child.generation) {
+        if !(spares_restored && context.state.session(child).is_some_and(awaits_operator)) {
+            scheduling::cancel(context, child, format!("its parent `{}` stopped", session.id));
+        }
+    }
     // No call can claim a detached child that its repair holds any more.
     for child in session.lifecycle.holds.iter().flat_map(|holds| &holds.children) {
         if context.state.session(*child).is_some_and(|it| !it.lifecycle.is_stopping()) {

@@ -36,6 +36,10 @@ async def rounds(ctx):
     await ctx.signal("go")
 
 @app.workflow
+async def delegate(ctx):
+    await ctx.call(rounds)
+
+@app.workflow
 async def tree(ctx, depth):
     if depth > 0:
         await ctx.call(tree, depth - 1)
@@ -158,6 +162,23 @@ def test_a_restore_marks_the_sessions_that_it_continues(shop, tmp_path):
         assert "saved" in marked and "later" not in marked
         assert time in restored.cli("session", "logs", "saved").stdout
         assert restored.json("session", "show", "saved", "--steps")["timeline"]["operations"][0]["verb"] == "restore"
+
+
+def test_terminating_a_restored_parent_does_not_compensate_its_child(tmp_path):
+    (code := tmp_path / "shop.py").write_text(APP)
+    (tmp_path / "old").mkdir()
+    with Cluster(tmp_path / "old", nodes=1) as cluster, cluster.client() as client:
+        cluster.deploy(code)
+        client.start("shop.delegate", id="parent")
+        (child,) = until(lambda: [it.id for it in client.list(labels={"parent": "parent"})])
+        until(lambda: client.session(child).status().questions)
+        cluster.cli("cluster", "snapshot", "save", backup := tmp_path / "backup")
+    with Cluster(tmp_path, nodes=1, snapshot=backup) as restored, restored.client() as client:
+        client.session("parent").terminate()
+        assert client.session(child).status().status == "paused"
+        client.session(child).resume()
+        client.session(child).send("go")
+        client.session(child).result(TIMEOUT)
 
 
 def test_only_the_strict_check_fails_without_agents_or_disk_space(tmp_path):
