@@ -30,7 +30,8 @@ struct UsageError(String);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "standard output was closed before session `{session}` ended, so its outcome is unknown\n\
-     hint: the session continues; `rekindle session show {session}` shows its status"
+     hint: the session continues; `rekindle session show {}` shows its status",
+    printable::positional(.session)
 )]
 struct WatchAbandoned {
     session: String,
@@ -160,8 +161,7 @@ pub fn clap(answer: &clap::Error) -> ExitCode {
         let failure =
             Failure { error, hints: Vec::new(), reason: None, errors: Vec::new(), exit_status: USAGE_EXIT_CODE };
         // Ignore a write error: the message is also on standard error, and the status shows the failure.
-        let _ = serde_json::to_string(&failure)
-            .map(|line| writeln!(io::stdout(), "{}", rekindle_statemachine::printable::json(&line)));
+        let _ = serde_json::to_string(&failure).map(|line| writeln!(io::stdout(), "{}", printable::json(&line)));
     }
     match (u8::try_from(answer.exit_code()), printed) {
         // A reader that closes the pipe while help is printed is not an error.

@@ -7,7 +7,7 @@ use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::session::{Reshape, Rules};
 use rekindle_statemachine::ids::{EntryTime, Generation, SessionId};
-use rekindle_statemachine::printable::shell_word;
+use rekindle_statemachine::printable::positional;
 use rekindle_statemachine::shared::Shared;
 
 use super::Reporter;
@@ -56,7 +56,7 @@ impl Env {
 
     /// The session's id, for a command in a hint.
     pub(crate) fn id_for_shell(&self) -> String {
-        shell_word(&self.id.0)
+        positional(&self.id.0)
     }
 
     /// How long a request waits for the requests of other tasks and roles.

@@ -8,6 +8,7 @@ use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Memo, ReplayNote};
 use rekindle_statemachine::apps::timeline::cut;
+use rekindle_statemachine::printable::with_flags;
 use rekindle_wire::frames::{Restart, RestartKind};
 use rekindle_wire::matching::MISTYPED_MEMO;
 
@@ -192,11 +193,11 @@ fn pause_for_signal(role: RoleId, dispute: Dispute, failure: Failure, env: &Env,
     };
     stores.calls.decide(Decision::Replay { role, note: ReplayNote::Dispute(dispute) }, env, &mut stores.reporter);
     let reason = format!(
-        "[WRONG_TYPE] in role `{}`, {}\nhint: `rekindle session resume {} --accept-changes` discards it, and the role waits for \
+        "[WRONG_TYPE] in role `{}`, {}\nhint: `rekindle session resume {}` discards it, and the role waits for \
          another; to use it instead, let the code accept it, and resume the session without that flag",
         env.network.role_name(role),
         cut(&problem, limits::TEXT_BYTES / 2),
-        env.id_for_shell()
+        with_flags(&env.id_for_shell(), "--accept-changes")
     );
     Release::Paused { reason, retry: None }
 }

@@ -68,9 +68,10 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
         };
         site.stop_or_kill(async { _ = interrupts.next().await }).await;
         if is_unfinished {
+            let separator = if id.starts_with('-') { '=' } else { ' ' };
             let id = shown(&shell_word(id.as_ref()));
             say(&match args.data_dir {
-                Some(_) => format!("hint: the same command with --session {id} resumes the session"),
+                Some(_) => format!("hint: the same command with --session{separator}{id} resumes the session"),
                 None => "hint: with --data-dir, a later run can resume the session".to_owned(),
             });
         }

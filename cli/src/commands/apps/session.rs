@@ -21,10 +21,11 @@ use anyhow::{Result, ensure};
 use rekindle_console::apps::views::{self, status_name};
 use rekindle_console::apps::{snapshot, verdicts};
 use rekindle_console::runtime::signalled;
-use rekindle_console::terminal::output::{Output, Tone, shell_word, shown};
+use rekindle_console::terminal::output::{Output, Tone, shown};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1::{self, AppAction};
 use rekindle_rpc::Client;
+use rekindle_statemachine::printable::positional;
 use serde::Serialize;
 use serde_json::json;
 
@@ -84,7 +85,7 @@ pub(super) async fn await_result(client: &Client, id: &str, watches: bool, outpu
         Ok(())
     };
     let end = async { if watches { watch::follow(client, id, report).await } else { watch::wait(client, id).await } };
-    let word = shown(&shell_word(id.as_ref()));
+    let word = shown(&positional(id));
     let session = tokio::select! {
         session = end => session?,
         signal = interrupts.next() => {

@@ -10,6 +10,7 @@ use rekindle_console::terminal::output::{Output, Tone, columns, shell_word, show
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::limits::SUMMARY_ENTRIES;
 use rekindle_statemachine::printable::{excerpt, printable};
+use rekindle_statemachine::printable::{positional, with_flags};
 
 /// Maximum characters of a value in `session show`; `-o json` prints the whole value.
 const VALUE_CHARS: usize = 2_000;
@@ -82,7 +83,8 @@ fn answer_hint(id: &str, role: &str, question: &v1::AppQuestion) -> String {
     let word = |text: &str| shell_word(text.as_ref());
     let role = if question.sender == role { String::new() } else { format!(" --role {}", word(role)) };
     let label = if let [only] = &question.answers[..] { word(only) } else { "LABEL".to_owned() };
-    shown(&format!("hint: rekindle session signal {}{role} --question {} {label} JSON", word(id), question.number))
+    let arguments = with_flags(&positional(id), format!("{role} --question {}", question.number).trim_start());
+    shown(&format!("hint: rekindle session signal {arguments} {label} JSON"))
 }
 
 pub(super) fn signalled(role: Option<&str>, label: &str, is_buffered: bool) -> String {
@@ -144,8 +146,8 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
     }
     if !session.orphaned_steps.is_empty() {
         lines.push(format!("\n{}", orphans(&session.orphaned_steps, usize::MAX)));
-        let id = shown(&shell_word(session.id.as_ref()));
-        lines.push(format!("hint: once you have handled them, run `rekindle session resolve {id} --reason TEXT`"));
+        let arguments = shown(&with_flags(&positional(&session.id), "--reason TEXT"));
+        lines.push(format!("hint: once you have handled them, run `rekindle session resolve {arguments}`"));
     }
     if !session.resolved_steps.is_empty() {
         lines.push("\nresolved steps".to_owned());

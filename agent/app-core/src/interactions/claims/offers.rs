@@ -4,7 +4,7 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Doubt, Guard, KeyOffer, OfferState};
-use rekindle_statemachine::printable::shell_word;
+use rekindle_statemachine::printable::{shell_word, with_flags};
 use rekindle_wire::outcomes::{Cause, Miss};
 
 use super::rules::{Likeness, Request, Ruling};
@@ -123,13 +123,13 @@ impl CallLog {
 
 fn describe_dispute(request: &Request, earlier: &str, env: &Env) -> String {
     let (id, role, key) = (env.id_for_shell(), env.network.role_name(request.role), shell_word(earlier));
+    let repair = with_flags(&id, &format!("--role {} --step {key} --result JSON", shell_word(role)));
     format!(
         "role `{role}` calls {} after an earlier call has failed but may have taken effect, and the two cannot be compared; a retry \
          needs that call's idempotency key, and any other call needs a new one\n\
          hint: ask your provider about the earlier call. `rekindle session resume {id}` makes the new call under a new key, and \
-         `rekindle session repair {id} --role {} --step {key} --result JSON` gives the earlier one its result instead; to avoid this, \
+         `rekindle session repair {repair}` gives the earlier one its result instead; to avoid this, \
          pass everything that the step uses as arguments that can be encoded",
-        request.call.describe(),
-        shell_word(role)
+        request.call.describe()
     )
 }

@@ -3,7 +3,7 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::rollback::ledger::Kind;
 use rekindle_statemachine::apps::rollback::signature::Signature;
-use rekindle_statemachine::printable::shell_word;
+use rekindle_statemachine::printable::{shell_word, with_flags};
 
 use crate::interactions::ledger::call_log::CallLog;
 use crate::journal::Env;
@@ -166,8 +166,8 @@ pub(super) fn safe_commands(id: &str, role: &str, last: Option<&str>) -> String 
     let verb = if last.is_some() { "repair" } else { "rewind" };
     format!(
         "End the session with `rekindle session cancel {id}`, or go back to the step that began what the cleanup has ended. This shows \
-         the plan for the nearest such step: `rekindle session {verb} {id} --role {}{step} --dry-run`",
-        shell_word(role)
+         the plan for the nearest such step: `rekindle session {verb} {}`",
+        with_flags(id, &format!("--role {}{step} --dry-run", shell_word(role)))
     )
 }
 

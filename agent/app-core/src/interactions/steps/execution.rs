@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::apps::rollback::effects::{Call, Detail};
 use rekindle_statemachine::apps::rollback::ledger::Supplied;
 use rekindle_statemachine::ids::EntryTime;
-use rekindle_statemachine::printable::{excerpt, shell_word};
+use rekindle_statemachine::printable::{excerpt, shell_word, with_flags};
 use rekindle_statemachine::shared::{Listed, Listing, Place};
 use rekindle_wire::frames::ToWorker;
 
@@ -620,11 +620,11 @@ fn exhausted(role: RoleId, StepOutcome { attempt, error, .. }: &StepOutcome, env
     let (id, role, key) = (env.id_for_shell(), env.network.role_name(role), shell_word(attempt.step()));
     format!(
         "step `{}` of role `{role}` has used up its attempts, and its caller is still waiting: {}\n\
-         hint: `rekindle session resume {id}` tries again, and `rekindle session repair {id} --role {} --step {key} --result JSON` \
+         hint: `rekindle session resume {id}` tries again, and `rekindle session repair {}` \
          supplies its result",
         attempt.name,
         excerpt(error, limits::PREVIEW_BYTES),
-        shell_word(role)
+        with_flags(&id, &format!("--role {} --step {key} --result JSON", shell_word(role)))
     )
 }
 

@@ -8,7 +8,7 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::directive::Prognosis;
 use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced, Fate};
 use rekindle_statemachine::apps::rollback::ledger::{Class, Decision, LeftoverId};
-use rekindle_statemachine::printable::shell_word;
+use rekindle_statemachine::printable::{shell_word, with_flags};
 
 use super::discrepancies::{self, holds_token};
 use crate::interactions::claims::repairs::is_comparable;
@@ -155,8 +155,8 @@ fn objection(cause: &str, has_changed_url: bool, env: &Env, calls: &CallLog) -> 
     }
     let needs_flags = env.rules.explicit_choices && calls.state.answers.is_some();
     let names: BTreeSet<&str> = lasting.iter().filter(|_| needs_flags).map(|(.., it)| it.call.listed_name()).collect();
-    let flags = names.into_iter().map(|name| format!(" --confirm {}", shell_word(name)));
-    let arguments: String = std::iter::once(env.id_for_shell()).chain(flags).collect();
+    let flags: Vec<String> = names.into_iter().map(|name| format!("--confirm {}", shell_word(name))).collect();
+    let arguments = with_flags(&env.id_for_shell(), &flags.join(" "));
     Some(format!(
         "the repair would {}, because {cause}; nothing has been compensated{hints}\n\
          hint: `rekindle session resume {arguments}` compensates what it can, lists the rest in `orphaned_steps`, and then makes the new calls, which may repeat them{}",

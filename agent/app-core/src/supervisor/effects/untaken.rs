@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Untaken, UntakenNote, UntakenState};
-use rekindle_statemachine::printable::shell_word;
+use rekindle_statemachine::printable::{shell_word, with_flags};
 
 use super::compensation;
 use crate::journal::Env;
@@ -68,9 +68,9 @@ fn describe(steps: &[(RoleId, &String, &Untaken)], env: &Env) -> String {
     let id = env.id_for_shell();
     format!(
         "the session is about to complete, but no code has taken the result of {}\n\
-         hint: `rekindle session resume {id}` compensates what no code has taken, and `rekindle session resume {id} {}` keeps it; \
+         hint: `rekindle session resume {id}` compensates what no code has taken, and `rekindle session resume {}` keeps it; \
          to avoid this, wait for every concurrent call, and use or undo its result",
         shown.join(", "),
-        flags.join(" ")
+        with_flags(&id, &flags.join(" "))
     )
 }

@@ -12,7 +12,7 @@ use rekindle_console::terminal::progress_bar::ProgressBar;
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1::{self, AppStatus};
 use rekindle_rpc::{Client, ClientError};
-use rekindle_statemachine::printable::shell_word;
+use rekindle_statemachine::printable::{positional, shell_word, with_flags};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -342,9 +342,9 @@ async fn parents(client: &Client, finished: impl Iterator<Item = &v1::AppSession
         }
     }
     let parent = |(session, children): (String, BTreeSet<String>)| {
-        let mut words = vec!["rekindle session repair".to_owned(), shell_word(&session)];
-        words.extend(flags("--step", &children).chain(flags("--confirm", &children)));
-        Parent { command: words.join(" "), session, children }
+        let words: Vec<String> = flags("--step", &children).chain(flags("--confirm", &children)).collect();
+        let command = format!("rekindle session repair {}", with_flags(&positional(&session), &words.join(" ")));
+        Parent { command, session, children }
     };
     Ok(children_of.into_iter().map(parent).collect())
 }

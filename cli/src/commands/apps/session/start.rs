@@ -14,7 +14,7 @@ use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_statemachine::apps::workflows::qualified;
-use rekindle_statemachine::printable::shell_word;
+use rekindle_statemachine::printable::{positional, with_flags};
 use serde_json::json;
 
 use super::await_result;
@@ -52,10 +52,11 @@ impl Launch {
             let request = v1::AppRestoreRequest { app, id: id.clone(), state, timeout_ms, labels };
             let created = client.restore_app_session(request).await?;
             if created && client.get_app_session(&id).await?.status() == v1::AppStatus::Paused {
-                let id = shell_word(&id);
+                let id = positional(&id);
+                let show = with_flags(&id, "--steps");
                 say(&format!(
                     "the session is paused, because its original may have got further since the snapshot\n\
-                     hint: `rekindle session show {id} --steps` lists its work so far, and `rekindle session resume {id}` continues it"
+                     hint: `rekindle session show {show}` lists its work so far, and `rekindle session resume {id}` continues it"
                 ));
             }
             created

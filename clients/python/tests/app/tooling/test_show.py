@@ -1,13 +1,14 @@
 """What `session show` and `session signal` say about deadlines, retries and repeated steps."""
 
 import re
+import shlex
 import traceback
 
 import pytest
 
 from rekindle.codecs import failures
 from rekindle.codecs.envelope import join
-from tools.cluster import ClusterError, until
+from tools.cluster import TIMEOUT, ClusterError, until
 
 PROTOCOL = """
 global protocol Approval(role clerk, role boss) {
@@ -74,3 +75,16 @@ def test_show_and_signal_report_deadlines_retries_and_buffering(cluster, tmp_pat
 def test_the_traceback_of_a_step_has_a_plain_heading():
     error, _ = failures.decode(*join(failures.encode(ConnectionError("busy"), retry=False)))
     assert traceback.format_exception(error)[0].startswith("The step failed:")
+
+
+def test_a_hint_can_be_pasted_whatever_the_id_is(cluster, tmp_path) -> None:
+    (tmp_path / "stuck.py").write_text(
+        "import rekindle\napp = rekindle.App('stuck')\n@app.workflow\nasync def stuck(ctx):\n"
+        "    return await ctx.step('parse', int, 'x', retry=rekindle.Retry(attempts=1, then='pause'))\n"
+    )
+    with cluster.client() as client:
+        handle = client.start(cluster.deploy(tmp_path / "stuck.py"), id="--all $(id) 'x'")
+        reason = until(lambda: (info := handle.status()).status == "paused" and info.reason)
+        [command] = re.findall(r"`rekindle (session repair [^`]*)`", reason)
+        cluster.cli(*shlex.split(command.replace("JSON", "7")))
+        assert handle.result(TIMEOUT) == 7

@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::session::{Phase, Pin, SessionHead};
 use rekindle_statemachine::apps::waiting::Waiting;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::SessionId;
+use rekindle_statemachine::printable::positional;
 use tokio::time::{Instant, sleep};
 
 use super::claims::Registration;
@@ -80,7 +81,8 @@ pub(crate) async fn attend(
 fn waiting(hub: &AppHub, run: &Run<'_>, session: &SessionHead) -> Option<String> {
     let id = &session.id;
     if session.lifecycle.phase == Phase::Paused {
-        return Some(format!("session `{id}` is paused\nhint: `rekindle session show {id}` gives the reason"));
+        let word = positional(&id.0);
+        return Some(format!("session `{id}` is paused\nhint: `rekindle session show {word}` gives the reason"));
     }
     if session.binding.holder().is_some_and(|holder| holder.run != run.pin.run) {
         return Some(format!("session `{id}` runs in another call of `app.run`"));
