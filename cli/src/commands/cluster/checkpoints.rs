@@ -201,8 +201,7 @@ pub(super) async fn restore(path: &Path, included: &[&Included<'_>], new: &Resto
 
 /// `identity` is in hexadecimal digits.
 fn decode_identity(identity: &str) -> Vec<u8> {
-    let byte = |at| u8::from_str_radix(identity.get(at..at + 2)?, 16).ok();
-    (0..identity.len()).step_by(2).filter_map(byte).collect()
+    hex::decode(identity).unwrap_or_default()
 }
 
 fn owner(identity: &str, session: &(SessionId, Generation), role: u16) -> BlobOwner {

@@ -63,7 +63,8 @@ impl AppFile {
         defaults.extend(app.get::<Variables>("environment").unwrap_or_default());
         app.set("environment", &defaults)?;
         app.add_environment(variables)?;
-        Ok(AppFile { env_files, ..app })
+        // Each reading changes the modification time of a pipe, so `dev` must not watch one.
+        Ok(AppFile { env_files: env_files.into_iter().filter(|file| file.is_file()).collect(), ..app })
     }
 
     /// Like [`AppFile::read`], with variables for the workers. They are also set while the app is loaded, unless this process's environment

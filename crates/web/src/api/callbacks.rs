@@ -14,6 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use rekindle_files::decode_text;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::expectations::DELIVERY;
 use rekindle_statemachine::apps::payload::JSON;
@@ -107,7 +108,7 @@ async fn forward(
 fn answer(head: &Parts, body: &Bytes, answers: &[Value]) -> Result<v1::Payload, String> {
     let data = match forms::fields(content_type(head), body).filter(|_| is_from_page(head)) {
         Some(fields) => links::from_fields(fields?, answers).to_string().into(),
-        None => body.clone(),
+        None => Bytes::from(decode_text(body.to_vec()).map_err(|error| format!("invalid body: {error}"))?),
     };
     links::check(&serde_json::from_slice(&data).unwrap_or_default(), answers)?;
     Ok(v1::Payload { content_type: JSON.to_owned(), data })
@@ -136,17 +137,19 @@ fn value(head: &Parts, body: &Bytes, schema: &Value, is_web: bool) -> Result<v1:
     if body.is_empty() {
         return Ok(v1::Payload::default());
     }
+    let text = decode_text(body.to_vec()).map_err(|error| error.to_string());
     // JSON comes first, because `curl --data` declares it as a form.
-    match serde_json::from_slice::<&RawValue>(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)) {
+    let json = text.as_deref().map_err(String::clone);
+    match json.and_then(|text| serde_json::from_str::<&RawValue>(text).map_err(|error| error.to_string())) {
         Ok(json) => return Ok(as_json(json.get().to_owned())),
-        Err(error) if declared.starts_with(JSON) => return Err(error.to_string()),
+        Err(error) if declared.starts_with(JSON) => return Err(error),
         Err(_) => {}
     }
     let takes_forms = is_from_page(head) || schema::kind(schema).map_or(is_web, |kind| kind != "string");
     if takes_forms && let Some(fields) = forms::fields(declared, body) {
         return Ok(as_json(schema::from_fields(fields?, schema).to_string()));
     }
-    Ok(match str::from_utf8(body) {
+    Ok(match text.or_else(|_| String::from_utf8(body.to_vec())) {
         Ok(text) => as_json(json!(text).to_string()),
         Err(_) => v1::Payload { content_type: "application/octet-stream".to_owned(), data: body.clone() },
     })

@@ -200,6 +200,7 @@ def multipart(*parts):
 PARTS = [(b'name="cents"', b"5"), (b'name="payer"', "Zoë 1".encode()), (b'name="tags"', b"7")]
 BODIES = {
     "json": ("application/json", '\ufeff{"cents": 5,\r\n"payer": "Zoë 1", "tags": ["7"]}'.encode()),
+    "wide": ("application/json", '{"cents": 5, "payer": "Zoë 1", "tags": ["7"]}'.encode("utf-16")),
     "curl": (FORM, '{"cents": 5, "payer": "Zoë 1", "tags": ["7"]}'.encode()),
     "form": (FORM, b"cents=5&payer=Zo%C3%AB+1&tags%5B%5D=7"),
     "latin": (f"{FORM}; charset=ISO-8859-1", b"cents=5&payer=Zo%EB+1&tags=7"),
