@@ -27,6 +27,16 @@ async def throttled(ctx: Context, job: Job) -> str:
         return str(error)
 
 
+def identity(job: Job) -> Job:
+    return job
+
+
+@app.workflow
+async def refunded(ctx: Context, job: Job) -> None:
+    await ctx.step("charge", identity, job, compensate=fetch)
+    raise rekindle.TerminalError("declined")
+
+
 @app.workflow
 async def leaf(ctx: Context) -> int:
     return ctx.priority

@@ -5,6 +5,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::FromWorker;
+use rekindle_wire::outcomes::Miss;
 
 use super::{Session, intake, runner};
 use crate::interactions::steps::outgoing_signals;
@@ -12,11 +13,17 @@ use crate::journal::Violation;
 use crate::supervisor::effects::compensation;
 use crate::supervisor::{Failure, Slot, Stores, dependencies, failures, hints};
 
+/// The session stays on its agent while a compensation waits, so a longer delay is shortened to a day.
+const MAX_DELAY_MS: u64 = 86_400_000;
+
 impl Session {
     /// Handles a frame from a role's current instance, other than `failed` and `aborted`.
     pub(crate) fn accept(&mut self, id: RoleId, header: FromWorker, body: Bytes, now: EntryTime) {
         self.env.now = now;
         let Some(role) = &mut self.slots[id.index()].role else { return };
+        if let FromWorker::Complete { failure: Some(Miss { delay_ms: Some(delay_ms), .. }), .. } = header {
+            role.retry_at = role.retry_at.max(EntryTime(now.0 + delay_ms.min(MAX_DELAY_MS)));
+        }
         if let Some((header, body)) = dependencies::defer_step_failure(role, header, body, now) {
             self.forward(id, header, body);
         }

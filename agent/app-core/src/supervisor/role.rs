@@ -62,6 +62,8 @@ pub(crate) struct Role {
     pub(crate) retracts_stream: bool,
     /// The number of consecutive failed attempts to compensate a step after a rollback.
     pub(super) failed_compensations: u32,
+    /// A restart after a failure waits until then, because a compensation has asked for that.
+    pub(crate) retry_at: EntryTime,
     /// It has finished in a stopping session, and has further instances only for its steps in doubt.
     pub(super) has_finished: bool,
     pub(crate) steps: StepLog,
@@ -434,7 +436,7 @@ impl Role {
         let before = if track.achievement() > self.failures.position { 0 } else { self.failures.count };
         let failures = before + u32::from(charged);
         self.failures = Failures { count: failures, position: track.achievement(), is_violation: false };
-        self.restart_at(backoff(failures, now));
+        self.restart_at(backoff(failures, now).max(self.retry_at));
         failures
     }
 }

@@ -30,6 +30,12 @@ async fn throttled(ctx: Context, job: Job) -> Result<String> {
     Ok(step.await.unwrap_or_else(|error| error.to_string()))
 }
 
+async fn refunded(ctx: Context, job: Job) -> Result {
+    let refund = |job: Job| async { fetch(job).await.map(drop) };
+    ctx.step("charge", job.with(|job| async { Ok(job) })).compensate(refund).await?;
+    Err(Error::terminal("declined").into())
+}
+
 async fn leaf(ctx: Context) -> Result<i32> {
     Ok(ctx.priority()?)
 }
@@ -53,6 +59,7 @@ pub(crate) async fn main() -> ExitCode {
         .evict_after(Duration::from_millis(100))
         .inherit_priority(true)
         .workflow("throttled", throttled)
+        .workflow("refunded", refunded)
         .workflow("leaf", leaf)
         .workflow("heir", heir)
         .add_workflow(App::without_protocol("plain").inherit_priority(false).role("plain", plain))

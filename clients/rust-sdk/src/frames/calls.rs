@@ -113,6 +113,9 @@ pub(crate) struct Facts {
     /// The code has read its idempotency key.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) keyed: bool,
+    /// A compensation has asked for this wait before its next attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) delay_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]

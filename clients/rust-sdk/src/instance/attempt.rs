@@ -137,7 +137,14 @@ impl Attempt {
         let mut success = None;
         let interrupted = || {
             let lookup = this.plan.options.unknown.as_ref().map(|_| Lookup::Unused);
-            Some(Facts { cause: Cause::Interrupted, lookup, retry: false, pause: false, keyed: this.is_keyed() })
+            Some(Facts {
+                cause: Cause::Interrupted,
+                lookup,
+                retry: false,
+                pause: false,
+                keyed: this.is_keyed(),
+                delay_ms: None,
+            })
         };
         let (failure, error, payload) = if this.beginning == Beginning::InDoubt && this.plan.options.unknown.is_none() {
             (interrupted(), Some(this.plan.unknown_outcome().to_string()), Payload::default())
@@ -310,7 +317,8 @@ impl Attempt {
         }
         let failure = self.failure(miss, lookup == Some(Lookup::Failed)).await;
         let pause = failure.retry && self.plan.options.retry.as_ref().is_some_and(|it| it.pauses_after(self.number));
-        (Facts { cause, lookup, retry: failure.retry, pause, keyed: self.is_keyed() }, failure)
+        let delay_ms = failure.delay_ms.filter(|_| self.plan.options.compensates.is_some());
+        (Facts { cause, lookup, retry: failure.retry, pause, keyed: self.is_keyed(), delay_ms }, failure)
     }
 
     /// The `outcome` of a `complete` frame, for the agents of releases that ignore its `failure`.

@@ -69,7 +69,7 @@ pub(crate) fn completion(receipt: Receipt, attempt: u32) -> Completion {
             };
             let data = json!({"code": code, "message": message, "retry": retry}).to_string().into();
             // A refusal leaves no doubt.
-            let miss = Miss { cause: Cause::Terminal, lookup: None, retry, pause: false, keyed: false };
+            let miss = Miss { cause: Cause::Terminal, lookup: None, retry, pause: false, keyed: false, delay_ms: None };
             ((Verdict::Error, Some(miss)), Payload { content_type: REFUSAL.to_owned(), data }, message)
         }
     };

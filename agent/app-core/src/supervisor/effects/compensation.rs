@@ -338,7 +338,7 @@ pub(crate) fn fail(role: &mut Role, track: &Track, env: &Env, stores: &mut Store
     stores.reporter.log(track.role, "error", cause.clone(), env);
     let has_retries = role.failed_compensations < env.spec.max_restarts;
     role.failed_compensations = role.failed_compensations.saturating_add(1);
-    role.restart_at(backoff(role.failed_compensations, env.now));
+    role.restart_at(backoff(role.failed_compensations, env.now).max(role.retry_at));
     let is_exhausted = is_doubt(track.role, &key, &stores.calls) && role.failed_compensations >= DOUBT_ATTEMPTS;
     match duty {
         _ if has_retries && !is_exhausted => None,

@@ -257,8 +257,14 @@ impl Instance {
         let key = format!("{role}:{key}@{}", running.execution);
         let (action, settles) = (request.action, self.ledger.settle.is_some());
         if settles && !action.is_idempotent() {
-            let nothing =
-                Miss { cause: Cause::Raised, lookup: Some(Lookup::Empty), retry: false, pause: false, keyed: true };
+            let nothing = Miss {
+                cause: Cause::Raised,
+                lookup: Some(Lookup::Empty),
+                retry: false,
+                pause: false,
+                keyed: true,
+                delay_ms: None,
+            };
             return outside.look_up(&key).map_or((0, Some(nothing)), |effect| (effect, None));
         }
         let retry = !action.is_given_up();
@@ -277,6 +283,7 @@ impl Instance {
             retry: retry && trouble != Trouble::Unanswered,
             pause: false,
             keyed: true,
+            delay_ms: None,
         });
         if trouble == Some(Trouble::Flaky) {
             return (0, failure);
