@@ -130,7 +130,7 @@ fn advice(round_trip: Duration, timings: &Timings) -> Option<String> {
     Some(format!(
         "the round trip to this node takes {} ms, which is more than half of the shortest election timeout, {} ms: \
          elections may fail or repeat; start every node with --heartbeat {}ms --election-timeout {}ms --lease-ttl \
-         {}ms, or more (docs/guides/operating/networks.md)",
+         {}ms, or more (docs/guides/operating/nodes.md)",
         round_trip.as_millis(),
         timings.election_min.as_millis(),
         ms(round_trip),
