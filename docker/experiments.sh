@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The experiments of README.md, one after the other, each with what must come of it. Leaves nothing behind.
+# Injects one fault after the other into a running crawl, and checks the outcome of each. Leaves nothing behind.
 set -euo pipefail
 cd "$(dirname "$0")"
 compose() { ${COMPOSE:-docker-compose} -p rekindle-experiments -f compose.yaml "$@"; }

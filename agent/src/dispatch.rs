@@ -1,4 +1,5 @@
-//! The operations that apply to the sessions of both engines, and the deployment engine's share of the link.
+//! Applies agent-wide operations, such as a drain, to apps and deployment files, and relays the latter's reports to the
+//! leader.
 
 use std::sync::Arc;
 

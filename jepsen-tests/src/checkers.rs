@@ -1,6 +1,10 @@
 //! Checkers that judge a run from external observations.
 //!
 //! A checker takes evidence and returns a [`CheckResult`]; it knows nothing of processes, networks or files.
+//!
+//! Besides the checkers of these modules, a run fails for a lost or duplicated change in the log, for 8 s without a
+//! commit while a majority is connected, for an unexplained exit of a process, for a node that votes without its disk,
+//! and for a fault without effect.
 
 pub mod apps;
 pub mod attached;

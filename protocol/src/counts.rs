@@ -1,4 +1,4 @@
-//! How many messages a role has exchanged with each of its peers.
+//! Counts the messages that a role has exchanged with each of its peers.
 
 use serde::{Deserialize, Serialize};
 

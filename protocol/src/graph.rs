@@ -40,7 +40,13 @@ pub const MAX_NESTING: usize = 40;
 
 /// A global protocol, ready to be drawn.
 ///
-/// As JSON it is `{"protocol":"P","explicit":false,"roles":["A","B"],"steps":[…]}`; `docs/reference/scribble.md` has the steps.
+/// As JSON it is `{"protocol":"P","explicit":false,"roles":["A","B"],"steps":[…]}`.
+/// Each step is an object with a `kind` and further keys:
+/// * `message`, `crash`, `connect`: `number`, `from`, `to`, `label`, `payload` and an optional `quorum`;
+/// * `wrap`, `disconnect`: `from` and `to`;
+/// * `choice`: `at`, `branches` (lists of steps) and optional `triggers`; `par`: `branches`;
+/// * `patch`: `name` and `branches`, of which the second is the `else` block;
+/// * `loop`: `name`, `border` and `steps`; `continue`: `loop`.
 #[derive(Clone, Debug)]
 pub struct Graph {
     protocol: String,

@@ -62,16 +62,16 @@ pub const HISTORY: usize = 1 << 20;
 pub const SESSION_HISTORY: usize = 1 << 24;
 /// The minimum share of [`SESSION_HISTORY`] for one role.
 pub const MIN_HISTORY: usize = 4_096;
-/// Agents that a role avoids because they could not run it. The oldest entry is evicted first.
+/// Agents that a role avoids because they could not run it. When reached: oldest is eligible again.
 pub const AVOIDED_AGENTS: usize = 16;
 /// How long such an agent is avoided if there is another one, in milliseconds of entry time.
 pub const AVOID_AGENT_MS: u64 = 30 * 1_000;
 /// How long a role avoids an agent that was out of descriptors, processes or memory, if its current agent is also exhausted and is no
 /// busier.
 pub const AVOID_EXHAUSTED_AGENT_MS: u64 = 5 * 60 * 1_000;
-/// Bytes of text in a failure or violation; longer text is truncated.
+/// Bytes of text in a failure or violation. When reached: truncated.
 pub const MESSAGE_BYTES: usize = 4_096;
-/// Expected events that a violation lists; the rest are dropped.
+/// Expected events that a violation lists. When reached: truncated.
 pub const EXPECTED: usize = 64;
 
 /// The highest line length, and thus message size, that a session may configure.
@@ -80,7 +80,8 @@ pub const LINE_BYTES: usize = 64 << 20;
 pub const CHECKPOINT_BYTES: usize = 64 * 1_024;
 /// Checkpoints kept for a role past the stable line. If the line stalls, all roles thin out older ones in the same way.
 pub const CHECKPOINTS: usize = 64;
-/// Bytes of all checkpoints and signals of all sessions.
+/// Bytes of all checkpoints and signals of all sessions. When reached: workers wait for space; checkpoints that advance
+/// a stable line may use twice this.
 pub const CHECKPOINT_TOTAL_BYTES: u64 = 512 * 1_024 * 1_024;
 
 /// Signals of an external role since the stable line.
@@ -90,35 +91,40 @@ pub const SIGNAL_BYTES: usize = 64 * 1_024;
 /// Bytes of all of a role's signals since the stable line.
 pub const SIGNALS_BYTES: usize = 1 << 20;
 
-/// Recorded steps of a role: those since the stable line, and those that have no result or that a failure undid.
+/// Recorded steps of a role: those since the stable line, and those that have no result or that a failure undid. When
+/// reached: older half of the rolled-back records deleted; then the worker blocks.
 pub const STEPS: usize = 16_384;
-/// Bytes of their results.
+/// Bytes of their results. When reached: older half of the rolled-back records deleted; then the worker blocks.
 pub const STEPS_BYTES: usize = 16 << 20;
-/// Bytes of a step's key.
+/// Bytes of a step's key. When reached: the worker is killed.
 pub const STEP_KEY_BYTES: usize = 256;
-/// Bytes of a step's result.
+/// Bytes of a step's result. When reached: the worker is killed.
 pub const STEP_RESULT_BYTES: usize = 64 * 1_024;
 
-/// Unreleased outputs of a role; separately, released outputs that are kept for readers.
+/// Unreleased outputs of a role; separately, released outputs that are kept for readers. When reached: the worker
+/// blocks; oldest released outputs deleted.
 pub const OUTPUTS: usize = 16_384;
-/// Bytes of outputs, for each of those two groups.
+/// Bytes of outputs, for each of those two groups. When reached: the worker blocks; oldest released outputs deleted.
 pub const OUTPUTS_BYTES: usize = 16 << 20;
-/// Bytes of one output.
+/// Bytes of one output. When reached: the worker is killed.
 pub const OUTPUT_BYTES: usize = 64 * 1_024;
-/// Bytes of outputs that each role of an ended session keeps as long as the session is remembered.
+/// Bytes of outputs that each role of an ended session keeps as long as the session is remembered. When reached: older
+/// ones count towards the next limit.
 pub const OUTPUTS_LEFT_BYTES: usize = 1 << 20;
 /// Bytes of outputs beyond that, of all ended sessions together. The sessions that ended first lose theirs first.
 pub const ENDED_OUTPUTS_BYTES: usize = 128 << 20;
-/// Steps of a role without a result that are remembered after the stable line has passed them.
+/// Steps of a role without a result that are remembered after the stable line has passed them. When reached: the oldest
+/// is deleted.
 pub const OPEN_STEPS: usize = 256;
-/// Messages to an external role since the stable line whose digests are remembered.
+/// Messages to an external role since the stable line whose digests are remembered. When reached: oldest deleted; if a
+/// rollback repeats it, it needs a new answer.
 pub const QUESTIONS: usize = 8_192;
 
-/// Recoveries of a session that are remembered, the open one included.
+/// Recoveries of a session that are remembered, the open one included. When reached: the oldest is deleted.
 pub const RECOVERIES: usize = 64;
-/// Events of a session that are remembered for watchers.
+/// Events of a session that are remembered for watchers. When reached: the oldest is deleted.
 pub const EVENTS: usize = 512;
-/// Stderr tails that are kept per session.
+/// Stderr tails that are kept per session. When reached: the oldest is deleted.
 pub const STDERR_TAILS: usize = 16;
 
 /// Tokens of clients.
@@ -128,7 +134,7 @@ pub(crate) const APP_BYTES: usize = 64;
 /// Bytes of a token's name.
 pub const TOKEN_BYTES: usize = 64;
 
-/// Requests whose reply is kept for deduplication; the oldest is evicted first.
+/// Requests whose reply is kept for deduplication. When reached: oldest deleted; a later retry counts as new.
 pub const REQUESTS: usize = 65_536;
 /// How long a reply is kept, in milliseconds of entry time.
 pub const REQUEST_TTL_MS: u64 = 10 * 60 * 1_000;

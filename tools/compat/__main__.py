@@ -1,4 +1,13 @@
-"""`python -m tools.compat check BINARY`, and the commands that record a release."""
+"""`python -m tools.compat check BINARY`, and the commands that record a release.
+
+To record one, run `record BINARY`, and then each `write-…` command with the binary and the release's short commit. Add
+the release's SDK to `stored/refund_directories.py` before `write-refunds`, and add the result of `write-log` to
+`statemachine/tests/it/compatibility/releases.rs`. Finally record its generated programs:
+
+    python -m tools.generator BINARY --seed 257 --programs 96 --record tools/generator/tests/previous/python.json.xz
+
+The SDKs are read from this checkout. `PYTHONPATH` and `COMPAT_TYPESCRIPT_ENTRY` (an `index.ts`) select those of another.
+"""
 
 import argparse
 import sys

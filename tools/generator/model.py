@@ -2,6 +2,20 @@
 
 Timing is not controlled, and a kill also hits the other sessions of a process. So the model predicts no outcome. It
 requires a cause among the events for each one: a kill for an unknown outcome, enough time for a timeout, and so on.
+
+The only limits on time are those for a hang: 300 s for a program, and 30 s for a late compensation. The rules require:
+
+* `effect`, `key`, `attempts`: one effect and one idempotency key for each step, no key in two steps, and no more calls
+  than its attempts and interruptions allow.
+* `replay`, `uuid`, `result`, `skipped`: the same values in each incarnation, distinct UUIDs, and a result made of those
+  values.
+* `undo`, `late`, `order`: each effect is compensated if its session stops, if the role did not get its result, or if it
+  is rolled back; otherwise not. Newest first. An effect in doubt, or one that stays after a rollback, has its own
+  report.
+* `arguments`, `orphan`: after a rollback, a recorded outcome answers only the same arguments, and no role keeps a
+  message that was not sent again.
+* `outputs`, `reply`, `child`, `limit`, `status`: each output, reply and child once; no overlap of limited steps; no
+  pause without a reason.
 """
 
 from __future__ import annotations

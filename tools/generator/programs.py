@@ -1,4 +1,12 @@
-"""Generates programs. A program is JSON, which the app in `tools/generator-app/` runs."""
+"""Generates programs. A program is JSON, which the app in `tools/generator-app/` runs.
+
+They mix every kind of step, wait, child and branch of the runtime with exceptions, kills, pauses and cancellations. In
+3 of 10, the first role can roll back, and its messages and arguments differ when it runs again.
+
+Programs share the workers. A step that is to crash waits until a third of the running programs do so, and then its
+process is killed with all its roles. Agents and nodes are not killed; the oracle does that. Programs with rollbacks
+have no `after` branch and no external role.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-//! What comes to a session's actor.
+//! The inputs of the task that owns a session.
 
 use rekindle_deployment_core::store::StoredRole;
 use rekindle_deployment_core::{Exit, Launch, SaveError};

@@ -1,4 +1,4 @@
-//! Reports on their way to the leader.
+//! Queues a session's reports until the leader has answered them.
 
 use std::collections::VecDeque;
 use std::time::Instant;

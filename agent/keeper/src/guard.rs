@@ -1,4 +1,4 @@
-//! The process between agent and keeper. It outlives the keeper: it adopts what the keeper started, and kills it.
+//! The guard: the keeper's parent process. If the keeper dies, it adopts the keeper's workers and kills them.
 //!
 //! The keeper can be stopped or starved of CPU while its workers run. So the guard watches the lease deadline too. When the keeper
 //! misses it, the guard freezes the workers, and thaws them once the keeper has a valid lease again. It kills only a keeper that cannot

@@ -1,4 +1,4 @@
-//! The command that runs a worker's program, and why it may not start.
+//! Builds the command that runs a worker's program, and explains why it has failed to start.
 
 use std::collections::BTreeMap;
 use std::io;

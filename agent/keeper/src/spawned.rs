@@ -1,4 +1,4 @@
-//! The leader of a unit, from its start until it is reaped.
+//! A worker's main process, from its start until it is reaped.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};

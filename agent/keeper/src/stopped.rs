@@ -1,4 +1,4 @@
-//! Processes that are stopped, by a signal or with their cgroup.
+//! Freezes and thaws workers' processes, and detects those that a signal or their cgroup has stopped.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Counts a large value against a budget of memory for as long as any part of the agent holds it.
+//! Counts a large payload against the agent's memory budget for as long as any part of the agent holds it.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Runs the trials that the leader asks for. Each revision on trial has an engine of its own, and shares only attached workers with real sessions.
+//! Replays sessions against new code (*trials*) when the leader asks for it. Each revision on trial has an engine of
+//! its own, and shares only attached workers with real sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

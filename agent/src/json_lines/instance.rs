@@ -1,4 +1,4 @@
-//! The process of one instance, with its pipes.
+//! The child process that runs one role of a deployment file as part of an app, with its pipes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;

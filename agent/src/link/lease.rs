@@ -1,4 +1,4 @@
-//! The agent's side of its lease.
+//! Tracks the agent's lease, without which it may run no worker.
 //!
 //! A lease counts from when its request was sent, so it always ends here no later than on the leader. Workers are
 //! frozen shortly before that. Only the cluster knows whether the lease has really ended: the leader does not expire it

@@ -1,4 +1,4 @@
-//! Worker protocol 2, as `docs/reference/worker-protocol-2.md` defines it.
+//! Worker protocol 2, as `agent/wire/README.md` defines it.
 
 mod from_worker;
 mod start;

@@ -1,4 +1,4 @@
-//! The keys with which an attempt outlives its connection, as `docs/reference/attached-protocol.md` defines them.
+//! The keys with which an attempt outlives its connection, as `agent/wire/README.md` defines them.
 
 use serde::{Deserialize, Serialize};
 

@@ -3,42 +3,40 @@
 /// Limits of one agent. All of them bound memory; past one, a worker waits, is refused, or fails with a clear reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Length of a worker's line, without its line break. Longer: violation. Each session says its own.
+    /// Worker line (default `max_line`). When reached: warning at 80%; a longer line pauses the session.
     pub line_bytes: usize,
-    /// Size of a checkpoint that goes into the log. A larger one goes into the blob store; without one: violation.
+    /// Checkpoint without a blob store. When reached: warning at 80%; a larger one is refused.
     pub checkpoint_bytes: usize,
-    /// Checkpoints of one role that are not stored yet. More: the worker's lines wait.
+    /// Checkpoints in flight per role (a quarter of this for blobs). When reached: backpressure; thinned out after
+    /// waiting 10 s for a receiver.
     pub pending_checkpoints: usize,
-    /// Per channel, at each end: messages that are sent and not yet held by the receiver's supervisor, and messages
-    /// that are held and not yet received. More: the sender's lines wait.
+    /// Unreceived messages per channel end. When reached: backpressure on the sender.
     pub channel_bytes: usize,
-    /// Per channel: what may be under way to the receiver's supervisor unanswered.
+    /// Messages in flight per channel. When reached: backpressure.
     pub window_bytes: usize,
-    /// Per role: everything that is kept for it under the retentions `retained` and `durable`. More: its senders' lines wait, until the
-    /// stable line rises.
+    /// Retained messages per role, including sent ones under `durable`. When reached: blocks the sender.
     pub kept_bytes: usize,
-    /// Per session with retention `durable`: messages that are not on disk yet. More: the lines of its senders here wait.
+    /// Unsynced messages per `durable` session. When reached: backpressure, after one more message per channel.
     pub unsynced_bytes: usize,
-    /// Per worker: output that is read and waits for its turn. More: the worker's pipe is not read.
+    /// Buffered worker stdout. When reached: the pipe is not read.
     pub read_ahead_bytes: usize,
-    /// Lines to one worker that it has not read. More: its lines wait.
+    /// Lines that a worker has not read. When reached: backpressure.
     pub unread_lines: usize,
-    /// Size of what a worker publishes. Larger: violation.
+    /// Published value. When reached: the worker is killed.
     pub published_bytes: usize,
-    /// Length of a log line; longer ones are cut into several.
+    /// Worker log line. When reached: split into several.
     pub log_line_bytes: usize,
-    /// Per role: words that go to the log at once. More than this, and than the following: left out, and counted.
+    /// Worker log burst per role. When reached: dropped and counted.
     pub log_burst_bytes: u64,
-    /// Per role: words that go to the log in a second, in the long run.
+    /// Sustained worker logs per second. When reached: dropped and counted.
     pub log_bytes_per_second: u64,
-    /// Per role: words that are kept for who asks later. More: the oldest are left out; the last process that ended keeps its
-    /// end.
+    /// Worker logs kept per role, half for earlier incarnations. When reached: the oldest is dropped.
     pub kept_log_bytes: u64,
-    /// The same of all roles together, in the data folder. More: what was written longest ago is left out.
+    /// All worker logs on disk. When reached: the oldest is dropped.
     pub kept_logs_bytes: u64,
-    /// Without a data folder, in memory.
+    /// All worker logs, without a data directory. When reached: the oldest is dropped.
     pub kept_logs_memory_bytes: u64,
-    /// Logs of exited worker processes that are kept. More: the oldest are deleted.
+    /// Logs kept of exited workers. When reached: the oldest is deleted.
     pub kept_logs: usize,
 }
 

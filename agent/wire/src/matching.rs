@@ -1,4 +1,4 @@
-//! The parts of `start` and `forecast` that describe the records with which an instance's requests are matched.
+//! The parts of the `start` and `forecast` frames that tell a replaying worker which calls its journal has recorded.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `mcp`
+//! The flags of `rekindle mcp`.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! `worker` and `embedded`
+//! The flags of `rekindle worker` and `rekindle embedded`.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;

@@ -1,4 +1,4 @@
-//! `test` and the programs behind it.
+//! The flags of `rekindle test`, and of the helper commands that it starts.
 
 use std::path::PathBuf;
 

@@ -3,5 +3,4 @@
 mod dependencies;
 mod failures_page;
 mod layers;
-mod limits_page;
 mod portability;

@@ -1,4 +1,7 @@
-"""A pool with `crash` branches in Python. ../README.md describes the app."""
+"""A pool with `crash` branches in Python.
+
+One member survives.
+"""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-/** A pool with `crash` branches in TypeScript. ../README.md describes the app. */
+/** A pool with `crash` branches in TypeScript. See `apps/crashes.py`. */
 
 import { App, type Context } from "rekindle";
 

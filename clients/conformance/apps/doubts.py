@@ -1,4 +1,17 @@
-"""Steps that act and do not succeed. ../README.md describes the scripts."""
+"""Steps that act and do not succeed.
+
+It adds the workflows `doubting` and `wavering`, of which the second is nondeterministic. `value` has two scripts, and
+the number of runs of a compensation that fail. A word is `crash`, `save`, `fail`, or `STEP:ENDING,ENDING` with a step
+from `OPTIONS` and the endings of its first runs. Each run records its effect first. The role catches a step's error,
+and creates the file `caught`.
+
+* `raise`, `refuse`: raises the error of a refused connection; a terminal one.
+* `reset`: raises an error whose cause is a lost connection.
+* `hang`: waits for the file `finish`, or until it is cancelled.
+* `late`: ignores its timeout, and succeeds once `caught` exists.
+* `object`: returns a value that cannot be stored.
+* `lost`: makes the lookup find nothing.
+"""
 
 import asyncio
 import contextlib

@@ -1,4 +1,18 @@
-"""A deterministic role whose script is edited at its first crash. ../README.md describes the scripts."""
+"""A deterministic role whose script is edited at its first crash.
+
+It adds the deterministic workflows `edited` and `strict`, which report a changed argument and pause for it. Their
+second script stands for new code, or for a branch on a hidden value. In TypeScript and Rust, `unguarded` sleeps before
+a loop with checkpoints.
+
+* `pay:X`, `pay:X+Y`: a step with two attempts and a compensation; concurrent ones. The first attempt for `X?` fails.
+* `mail:X`: a step whose argument `X` varies.
+* `patch:X`: `pay:X`, if the role is patched.
+* `wait`, `sleep:N`: waits for the signal `go`; sleeps for `N` seconds.
+* `crash`, `crash:NAME`: crash point.
+* `fail`: fails the session, with the results so far.
+* `load`, `load:TYPE`: Rust only: a step returns a struct, or an edited form of it; another takes that and a `HashSet`.
+* `reversed`: Rust only: makes two steps of one closure, and awaits the second first.
+"""
 
 import asyncio
 

@@ -1,4 +1,7 @@
-"""Families, runtime-taken branches and child sessions in Python. ../README.md describes the app."""
+"""Families, runtime-taken branches and child sessions in Python.
+
+It has a multicast, a pool with an `on failure` branch, a deadline and two child sessions.
+"""
 
 from dataclasses import replace
 from typing import Any

@@ -1,4 +1,4 @@
-/** Families, runtime-taken branches and child sessions in TypeScript. ../README.md describes the app. */
+/** Families, runtime-taken branches and child sessions in TypeScript. See `apps/families.py`. */
 
 import { App, type Context, type Failure, SessionFailed } from "rekindle";
 

@@ -1,4 +1,4 @@
-/** Programs that once repeated an effect or replayed differently, in TypeScript. ../README.md describes each. */
+/** Programs that once repeated an effect or replayed differently, in TypeScript. See `test_faults.py`. */
 
 import { randomInt } from "node:crypto";
 import { setTimeout } from "node:timers/promises";

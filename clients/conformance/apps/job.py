@@ -1,4 +1,12 @@
-"""The input of a conformance session, and its side effects."""
+"""The input of a conformance session, and its side effects.
+
+Every role takes the input `{"scenario", "directory", "crash", "value"}`. The apps' comments use these terms:
+
+* ring: send `ping`, and return the payload of `pong`.
+* record: append a line to `directory/effects`, and return the line.
+* crash point: if `crash` is not `none` and creating `directory/crash-NAME` succeeds: fail with an ordinary error
+  (`exception`), or send `SIGKILL` to the own process (`kill`).
+"""
 
 import asyncio
 import os

@@ -1,4 +1,9 @@
-"""UUIDs and idempotency keys through rollbacks. ../README.md describes the workflows."""
+"""UUIDs and idempotency keys through rollbacks.
+
+It adds words to those of `ledger.py`: `draw` makes the UUID that the following steps get, and `wait` waits for the
+signal `go`. `rent` is a reversible step that does not read its idempotency key, and `insist` pauses the session if it
+fails. In `pool`, the lead fails during a member's step, and gives the item to the other member.
+"""
 
 from job import Job
 from ledger import STEPS, perform, undo

@@ -1,4 +1,4 @@
-/** UUIDs and idempotency keys through rollbacks. ../README.md describes the workflows. */
+/** UUIDs and idempotency keys through rollbacks. See `apps/keys.py`. */
 
 import { type App, type Context, idempotencyKey, step } from "rekindle";
 

@@ -1,4 +1,19 @@
-"""A role that acts differently after its crash. ../README.md describes the scripts."""
+"""A role that acts differently after its crash.
+
+The nondeterministic workflows `pausing` and `reporting` run it. `value` has two scripts: one for the role's first
+start, and one for any later start without a checkpoint. Every step, lookup and compensation records its word and its
+idempotency key.
+
+* `charge:X`, `read:X`: an idempotent step; a read-only one.
+* `reserve:X`, `book:X`: a step with a compensation that is idempotent; one that has a lookup, which finds nothing if
+  `X` is `lost`.
+* `closure:X`: TypeScript and Rust only: an idempotent step whose arguments are not declared.
+* `STEP:X!`: the step has a crash point after its effect.
+* `STEP:url`: passes a callback's URL to the step; crash point; creates the file `listening`; waits for the callback.
+* `A+B`: concurrent steps.
+* `save`, `ask`: saves the rest of the script in a checkpoint, or with the question `approve`.
+* `crash`: crash point.
+"""
 
 import asyncio
 

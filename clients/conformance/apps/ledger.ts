@@ -1,4 +1,4 @@
-/** A role that acts differently after its crash. ../README.md describes the scripts. */
+/** A role that acts differently after its crash. See `apps/ledger.py`. */
 
 import { type Attempt, type Context, NotExecuted, idempotencyKey, step } from "rekindle";
 

@@ -1,4 +1,8 @@
-"""Flow control in Python. ../README.md describes the app."""
+"""Flow control in Python.
+
+It runs one session at a time per key, and one step at a time per directory. The first letter of a child's name is its
+key, and a final `!` gives it priority 1.
+"""
 
 import asyncio
 from dataclasses import replace

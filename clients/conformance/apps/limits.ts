@@ -1,4 +1,4 @@
-/** Flow control in TypeScript. ../README.md describes the app. */
+/** Flow control in TypeScript. See `apps/limits.py`. */
 
 import { App, type Attempt, type Context } from "rekindle";
 

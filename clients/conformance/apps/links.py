@@ -1,4 +1,4 @@
-"""`ask`, `messages` and `link` in Python. ../README.md describes the app."""
+"""`ask`, `messages` and `link` in Python."""
 
 import rekindle
 

@@ -1,4 +1,4 @@
-/** `ask`, `messages` and `link` in TypeScript. ../README.md describes the app. */
+/** `ask`, `messages` and `link` in TypeScript. See `apps/links.py`. */
 
 import { App, type Context } from "rekindle";
 

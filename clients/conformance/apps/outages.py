@@ -1,4 +1,9 @@
-"""Orders whose steps outlast a fault. ../README.md describes the app."""
+"""Orders whose steps outlast a fault.
+
+It runs on attached workers of each SDK; in Rust it is part of `served.rs`. An order is one step, which waits for a
+file. `test_outages.py` meanwhile restarts servers, and resets, slows or partitions connections. `OUTAGE_ORDERS=500`
+runs it at full size.
+"""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-/** Orders whose steps outlast a fault. ../README.md describes the app. */
+/** Orders whose steps outlast a fault. See `apps/outages.py`. */
 
 import { appendFileSync, existsSync, readFileSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";

@@ -1,4 +1,8 @@
-"""Two releases of an app, of which the second adds a role under a patch. ../README.md describes it."""
+"""Two releases of an app, of which the second adds a role under a patch.
+
+`patches.scr` is the protocol of attached workers with `RELEASE=2`, and `unpatched.scr` that of the others. `author`
+waits where its input says.
+"""
 
 import os
 

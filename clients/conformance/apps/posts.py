@@ -1,4 +1,4 @@
-"""Signals between sessions, and heartbeats. ../README.md describes the app."""
+"""Signals between sessions, and heartbeats."""
 
 import asyncio
 import os

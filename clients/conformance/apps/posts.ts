@@ -1,4 +1,4 @@
-/** Signals between sessions, and heartbeats. ../README.md describes the app. */
+/** Signals between sessions, and heartbeats. See `apps/posts.py`. */
 
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

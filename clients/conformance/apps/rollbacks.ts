@@ -1,4 +1,4 @@
-/** A nondeterministic role in TypeScript. ../README.md describes the app. */
+/** A nondeterministic role in TypeScript. See `test_nondeterminism.py`. */
 
 import { appendFileSync, existsSync, writeFileSync } from "node:fs";
 

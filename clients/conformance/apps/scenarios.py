@@ -1,4 +1,8 @@
-"""The scenarios in Python."""
+"""The scenarios in Python.
+
+In `scenarios-LANGUAGE`, `main` plays the function that `scenario` names. `left` and `right` pass each payload on, and
+`person` is external.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable

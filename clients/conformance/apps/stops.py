@@ -1,4 +1,24 @@
-"""Stops. ../README.md describes the scenarios."""
+"""Stops.
+
+The workflow `play` reserves a seat, whose compensation names the recorded argument, and then plays a scenario. The test
+cancels it at the effect `waiting`. The step `unlock` waits for the file `open`, and fails once. In each scenario, the
+stop finds:
+
+* `cleanup`, `failed_cleanup`: a sleep. `unlock` is the cleanup, and in the second scenario fails permanently.
+* `running_step`: a step with a compensation, which succeeds once it sees the stop.
+* `under_way`: the cleanup itself.
+* `equal_call`: a step that the cleanup calls again.
+* `finished_branch`: a step beside one that has finished.
+* `parent`: a child that plays `cleanup`.
+* `loop`: a sleep, after which the role catches every error. Python has no lasting stop, and omits it.
+
+In `failing_child`, which is not cancelled, a child plays `fail`. In `withdrawn_wait`, only the run that crashes
+withdraws a wait. Another open wait keeps it from saving a checkpoint. In `failed_block` and `settled_block`, a
+reservation runs beside a step that fails, and the role returns. Only the second takes the result. Rust omits both.
+
+`stops.rs` adds scenarios for Rust's futures, each with a test that is named after its rule. Those that are not
+cancelled drop a future at the signal `drop`.
+"""
 
 import asyncio
 import contextlib

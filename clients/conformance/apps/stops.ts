@@ -1,4 +1,4 @@
-/** Stops. ../README.md describes the scenarios. */
+/** Stops. See `apps/stops.py`. */
 
 import { setTimeout } from "node:timers/promises";
 

@@ -1,4 +1,7 @@
-"""Workflows without a protocol."""
+"""Workflows without a protocol.
+
+In Rust, `hook` has a web callback, and `blocking` a thread that outlasts a cancellation.
+"""
 
 import asyncio
 import os

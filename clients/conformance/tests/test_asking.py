@@ -1,4 +1,4 @@
-"""`ask`, `messages` and `link`. ../README.md describes the app."""
+"""`ask`, `messages` and `link`. See `apps/links.py`."""
 
 import urllib.error
 

@@ -1,4 +1,4 @@
-"""Every SDK gets the same verdict on a step that has acted without succeeding. ../README.md describes the scripts."""
+"""Every SDK gets the same verdict on a step that has acted without succeeding. See `apps/doubts.py`."""
 
 import pytest
 from suites import EDITION, LANGUAGES, Scripts, completes, orphans

@@ -1,4 +1,4 @@
-"""A replay with other code gets the same verdict in every SDK. ../README.md describes the scripts."""
+"""A replay with other code gets the same verdict in every SDK. See `apps/edits.py`."""
 
 import pytest
 from suites import LANGUAGES, Scripts, completes, orphans, reaches, result

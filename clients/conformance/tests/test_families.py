@@ -1,4 +1,4 @@
-"""Families, runtime-taken branches and child sessions. ../README.md describes the app."""
+"""Families, runtime-taken branches and child sessions. See `apps/families.py`."""
 
 import pytest
 from suites import LANGUAGES, Session, result

@@ -1,4 +1,4 @@
-"""No effect happens twice, and no replay differs silently. ../README.md describes the scenarios."""
+"""No effect happens twice, and no replay differs silently."""
 
 import re
 

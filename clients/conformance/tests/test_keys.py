@@ -1,4 +1,4 @@
-"""Which UUIDs and idempotency keys a rollback renews. ../README.md describes the workflows."""
+"""Which UUIDs and idempotency keys a rollback renews. See `apps/keys.py`."""
 
 import pytest
 from suites import LANGUAGES, Scripts, completes, orphans, reaches

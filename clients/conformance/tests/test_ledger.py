@@ -1,4 +1,4 @@
-"""What a rollback does to the outside world. ../README.md describes the scripts."""
+"""What a rollback does to the outside world. See `apps/ledger.py`."""
 
 import urllib.error
 

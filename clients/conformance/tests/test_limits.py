@@ -1,4 +1,4 @@
-"""Flow control. ../README.md describes the app."""
+"""Flow control. See `apps/limits.py`."""
 
 import pytest
 from suites import LANGUAGES, Session, result

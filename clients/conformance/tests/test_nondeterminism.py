@@ -1,4 +1,9 @@
-"""A nondeterministic role takes its dependant back. ../README.md describes the app."""
+"""A nondeterministic role takes its dependant back.
+
+In the app `rollbacks`, the nondeterministic role `main` sends three random draws to `booker`, and fails once after the
+second. `booker` runs a step with a compensation and one without for each draw. The second `mail` loses the reservation
+before it, and is reported. The Python counterpart is `clients/python/tests/app/recovery/test_rollbacks.py`.
+"""
 
 import pytest
 from suites import LANGUAGES, Session, result

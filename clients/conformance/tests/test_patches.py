@@ -1,4 +1,4 @@
-"""Sessions on attached workers move to a protocol with a patch. ../README.md describes the app."""
+"""Sessions on attached workers move to a protocol with a patch. See `apps/patches.py`."""
 
 import json
 

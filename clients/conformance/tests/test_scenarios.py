@@ -1,4 +1,4 @@
-"""What every SDK must do. ../README.md describes the scenarios."""
+"""What every SDK must do. See `apps/scenarios.py`."""
 
 import itertools
 import uuid

@@ -1,4 +1,4 @@
-"""A stopped role cleans up before it is compensated. ../README.md describes the scenarios."""
+"""A stopped role cleans up before it is compensated. See `apps/stops.py`."""
 
 import re
 

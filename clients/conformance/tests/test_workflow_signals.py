@@ -1,4 +1,4 @@
-"""Workflows without a protocol, and the ways to talk to them. ../README.md describes the app."""
+"""Workflows without a protocol, and the ways to talk to them. See `apps/workflows.py`."""
 
 import urllib.error
 

@@ -53,7 +53,18 @@ class CsvError(TerminalError):
 
 
 class StepError(RekindleError):
-    """Replaces an exception of a step that cannot be recorded with its own type and arguments."""
+    """Replaces an exception of a step that cannot be recorded with its own type and arguments.
+
+    A step's exception is recorded with its class, arguments, attributes and up to three `__cause__`s. Attributes that
+    cannot be encoded are dropped. `Retry(on=...)` sees the original. The errors of HTTP libraries keep their status and
+    headers, and those of httpx, httpx2 and requests also 64 KiB of body and the request's method and URL. Those of
+    psycopg, psycopg2 and asyncpg keep `sqlstate` or `pgcode` and the server's diagnostics, also as SQLAlchemy's `orig`.
+    Those of grpc keep `code()` and `details()`.
+
+    If the class cannot be imported, like botocore's `NoSuchKey`, or an argument cannot be encoded, the role gets this
+    error. It is also an instance of the nearest importable class that is not built in, with the same attributes and
+    message, so `except ClientError` still works.
+    """
 
     code = "STEP"
 
@@ -73,7 +84,21 @@ class Timeout(RekindleError, _TimeoutError):
 
 
 class StepTimeout(StepError, Timeout):
-    """An attempt of a step exceeded its `timeout`."""
+    """An attempt of a step exceeded its `timeout`.
+
+    A thread cannot be stopped, so a plain step that times out may still take effect. The session's log reports that.
+
+    * If a retry would follow, the attempt stays open until the thread ends, and a success counts as the step's result.
+      After 30 s or ten timeouts, whichever is longer, the step raises this error without a retry. An idempotent step
+      without a compensation is retried after `cancel_grace`.
+    * If no retry follows, the step raises this error at once, and a later success is compensated immediately. If the
+      step then runs again, after `session resume` or a rollback, it has a new idempotency key.
+    * If the step runs again under the same key before the thread ends, and is idempotent, has a lookup or reads its
+      key, both runs share one effect. The late success is then not compensated.
+
+    A coroutine that blocks the event loop cannot be cancelled, and is treated alike. If it keeps blocking, the agent
+    kills the worker, and the attempt fails with this error.
+    """
 
     code = "STEP_TIMEOUT"
 

@@ -1,4 +1,4 @@
-"""Notebooks and the interactive interpreter."""
+"""Lets a notebook cell or the interactive interpreter declare a workflow or a schedule again."""
 
 import itertools
 import logging

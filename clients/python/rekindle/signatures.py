@@ -1,4 +1,6 @@
-"""The types by which a checker relates a workflow's function to its input and result, and a step to its compensation."""
+"""The typing protocols by which mypy relates a workflow's function to its input and result, and a step to its
+compensation.
+"""
 
 from __future__ import annotations
 

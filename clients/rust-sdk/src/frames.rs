@@ -1,4 +1,4 @@
-//! Worker protocol 2, as `worker-protocol-2.md` and `attached-protocol.md` in `docs/reference` define it.
+//! The frames of worker protocol 2, as `agent/wire/README.md` in Rekindle's repository defines them.
 
 mod calls;
 mod codec;

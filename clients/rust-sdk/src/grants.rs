@@ -1,4 +1,5 @@
-//! What permits an attached worker to run a step: its connection's lease, a place, and the attempt's grant.
+//! The three things that an attached worker needs to run a step: a valid lease, a free slot under `max_steps`, and the
+//! agent's permission for that attempt (its *grant*).
 
 pub(crate) mod grant;
 pub(crate) mod lease;

@@ -1,4 +1,4 @@
-//! The limits that steps share.
+//! Declares the rate and concurrency limits that an app's steps share.
 
 use std::time::Duration;
 

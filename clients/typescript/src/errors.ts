@@ -52,7 +52,13 @@ export class Timeout extends RekindleError {
   override readonly code: string = "TIMEOUT";
 }
 
-/** Replaces an error of a step whose class is not built in, and has no ancestor in the app's `errors`. */
+/**
+ * Replaces an error of a step whose class is not built in, and has no ancestor in the app's `errors`.
+ *
+ * Until an `instanceof` check matches, an error whose class is not listed is of this class, or an instance of its
+ * nearest listed ancestor. Each error keeps its `name`, `code`, causes, and up to 64 properties of 16 KiB, including
+ * the status and headers of a `response`.
+ */
 export class StepError extends RekindleError {
   override readonly code: string = "STEP";
   /** The name of the original class. */

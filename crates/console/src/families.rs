@@ -1,4 +1,4 @@
-//! The members of a role family, such as `trainer[1]` to `trainer[1000]`, shown as one.
+//! Collapses the members of a role family, such as `trainer[1]` to `trainer[1000]`, into one entry for display.
 
 use std::collections::{BTreeMap, BTreeSet};
 

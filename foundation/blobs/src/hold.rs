@@ -1,4 +1,4 @@
-//! Holds: while a backup copies blobs out of a store, agents delete none.
+//! Suspends the garbage collection of blobs while a backup copies them out of the store.
 //!
 //! A hold is an empty object `hold-EXPIRY-RANDOM` at the top of the store. It expires, so that a backup that was killed
 //! does not stop garbage collection forever.

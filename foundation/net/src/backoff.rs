@@ -1,6 +1,6 @@
-//! The project's single implementation of retry backoff.
+//! Exponential backoff with jitter, for the retries of network calls in nodes, agents and the CLI.
 //!
-//! Every retry loop takes its delays from here.
+//! The pure cores and the SDKs compute their own delays.
 
 use std::iter;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Extensions of Linux that portable code may use. On other systems each has a substitute, or reports that it is missing.
+//! Linux-only system calls that portable code may use. On other systems each has a substitute, or reports that it is
+//! missing.
 
 #[cfg(target_os = "linux")]
 mod linux;

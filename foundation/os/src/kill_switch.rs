@@ -1,4 +1,4 @@
-//! Ties the life of a process group to this process.
+//! Kills a process group when this process dies.
 
 use std::io::{self, PipeReader, PipeWriter};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};

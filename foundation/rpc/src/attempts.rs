@@ -1,4 +1,4 @@
-//! The attempts of one call. Nothing here depends on the call's types, so it is compiled once.
+//! The retry loop of one RPC. Nothing here depends on the call's types, so it is compiled once.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
 //! Checks app sessions against their clients' observations and the ledger of their side effects.
+//!
+//! The audit compares the ledger with the outputs that the client saw. The effects that are not refunded must be those
+//! of that run, with reservations and shipments in its order. The only exemption is an effect that the session names in
+//! `orphaned_steps`, or for `random-orders` and `spread-random-orders` in the reason of a pause. Only a discrepancy may
+//! pause a session, and the client then resumes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

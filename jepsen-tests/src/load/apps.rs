@@ -1,4 +1,12 @@
 //! Clients that run app sessions: they start orders, approve or cancel them, and record every state that they observe.
+//!
+//! A client answers each round's question. The nodes offload every session that waits. Charges and receipts are not
+//! idempotent: they look their key up in the ledger after a crash. A refund compensates a charge. Two orders in five
+//! are cancelled at a random moment, and one in five fails on purpose.
+//!
+//! In `random-orders`, the first role is nondeterministic, so its failure rolls charges back. In `varying-orders`, it
+//! also reserves and ships items, in an order that each execution draws again. Each app has a `spread-` form, whose
+//! roles run on different agents.
 
 pub mod ledger;
 pub mod revisions;

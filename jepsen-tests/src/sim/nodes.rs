@@ -16,6 +16,14 @@
 //! * `agent`, `roles`, `naps`: the agents and model workers for app sessions, if the case has any;
 //! * `timekeeping`: a scenario of its own, which checks timers and schedules against true time;
 //! * `invariants`: the checked invariants, one file each.
+//!
+//! `--apps` adds two agents with the real app engine and the real streams to the leader. Model workers play the
+//! deterministic orders. One step in six crashes its worker after the effect, and a quarter of those crashes take the
+//! agent too. The checkers are those of real runs.
+//!
+//! `--clocks` checks timers, schedules and `ctx.now()` against true time. It has its own faults: an outage of all nodes
+//! for hours, a restart from old copies of the disks, a suspension of all machines, and a leader whose clock runs 3%
+//! fast or jumps by days.
 
 mod agent;
 mod breaking;

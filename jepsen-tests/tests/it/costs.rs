@@ -9,7 +9,7 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 
 const RUNS: u64 = 1_000;
 
-/// The example of `docs/internals/recovery.md`.
+/// A protocol that is modelled on the example in the talk on "Let It Recover".
 const TALK: &str = "module talk;
 global protocol Talk(role A, role B, role C, role D, role E) {
   m1() from B to E;

@@ -1,5 +1,9 @@
 //! Keeps the clock of applications at real time. The leader reads the voters' wall clocks, and commits an offset to entry time.
 //!
+//! The leader reads the clocks after its election, when its own clock jumps, and every five seconds. In the first two
+//! cases, changes to app sessions wait for the result. If a majority is behind, the clock runs about 5% slower until
+//! they meet. If no majority agrees within a second, it stays between them, and the leader logs a warning.
+//!
 //! Invariants
 //! * the clock moves forward only to a time that a majority has reached, and is slowed only if it is ahead of a majority;
 //! * it keeps running whatever the wall clocks show.

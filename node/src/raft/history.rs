@@ -1,5 +1,8 @@
 //! The records of finished and of offloaded sessions on this node's disk.
 //!
+//! Writes are buffered and need no sync, because the log has them. A backup reads a snapshot of the database, so it
+//! holds exactly the sessions of its state.
+//!
 //! Invariants
 //! * before a snapshot becomes current, the disk has the history's changes up to its last entry. A node flushes its own before it takes a
 //!   snapshot, and receives the leader's before it receives one ([`catch_up`]);

@@ -1,4 +1,5 @@
-//! Applies to each reply what the admission of its request has decided, so that no handler can omit it.
+//! Masks the values in each gRPC reply that the caller's token may not see, in one place, so that no handler can omit
+//! that.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};

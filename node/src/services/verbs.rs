@@ -1,4 +1,4 @@
-//! The requests that can make one of several changes, and how the audit log and timelines name each.
+//! Names the operation of a request that can make one of several changes, for the audit log and timelines.
 
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1::{self, AppAction, ScheduleAction};

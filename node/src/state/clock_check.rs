@@ -1,4 +1,5 @@
-//! Whether the leader has compared the clock of applications with real time since it could last have lost any.
+//! Tracks whether the leader has checked the apps' clock against real time since its election or the last jump of its
+//! own clock.
 //!
 //! Commands of applications wait for that. A timer that began on a clock that is behind would fire early once the clock is corrected.
 

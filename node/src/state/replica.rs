@@ -1,4 +1,4 @@
-//! The applied state, shared with its readers.
+//! Holds this node's copy of the state machine, and shares it with the node's readers.
 //!
 //! Invariant: the lock is held for one entry or one read, never across an `.await`.
 

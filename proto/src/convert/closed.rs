@@ -1,4 +1,4 @@
-//! Enums whose values each have one number on the wire and one display name.
+//! Converts enums to and from their numbers on the wire, and gives each value a display name.
 //!
 //! Invariant: both conversions are exhaustive, so a new value does not compile until it has a number and a name. Decoding rejects an
 //! unknown number, and also 0, which means that the field is not set.

@@ -1,4 +1,4 @@
-//! Plays a compiled protocol one statement at a time, with every message delivered at once.
+//! Steps through a compiled protocol one statement at a time, with every message delivered at once.
 
 use std::collections::BTreeSet;
 

@@ -6,6 +6,13 @@
 //! * A symmetric protocol is checked with at most [`CUTOFF`] members in each family.
 //!
 //! A fixed order hides races between senders. Those are detected when the network is built, at the full size.
+//!
+//! A protocol is symmetric if members are named only as `W[*]`, or as `W[i]` in `par i in W` or in a `foreach i in W`
+//! whose copies share no channel. Other protocols are checked at full size, in quadratic time.
+//!
+//! A gather is checked in index order, but at run time any member's message may arrive first. If the receiver could
+//! then mistake it for the start of another branch, the receiver gathers in index order at run time too. Lanes and
+//! quorums have no such order, so with them the protocol is rejected (S031).
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -12,6 +12,10 @@
 //!
 //! Then there is no reception error, deadlock or orphan message, over unbounded channels, and nothing has to be
 //! explored.
+//!
+//! Without `--complete`, it decides only where merge-based projection is undefined too, or where the safety search
+//! reaches its bound. It takes at most 4,000,000 steps, and its machines then run. It is undefined for `crash`
+//! branches, where `--complete` searches the merged machines instead.
 
 mod availability;
 mod knowledge;

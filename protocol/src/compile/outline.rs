@@ -1,4 +1,4 @@
-//! Gives each test of a patch a state of its own, in the machines from which typed roles are generated.
+//! Gives each call of `patched()` a state of its own, in the machines from which typed roles are generated.
 //!
 //! After projection, a test may share its state with the messages of other branches. A typed role has to ask first, and then gets a state
 //! with all the messages that the answer allows. Answers are not remembered, so that both blocks of a patch lead to the same state.

@@ -1,4 +1,4 @@
-//! The texts, in the order of the codes.
+//! The explanation of each error code, in the order of the codes.
 
 use super::Explanation;
 use crate::code::Code;

@@ -1,4 +1,4 @@
-//! Compares the messages that a role's checkpoint may hide with those that a new protocol has before the same place.
+//! Checks that a changed protocol has not moved a message across a role's checkpoint, which would repeat or skip it.
 //!
 //! A journal begins at its checkpoint, so only the two machines can show that a change has moved a message across it.
 

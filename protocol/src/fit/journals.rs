@@ -1,4 +1,5 @@
-//! Follows a past through the old protocol. A journal names neither the labels that its role sent nor those that it received.
+//! Replays a session's journals through its old protocol, to recover the labels of their messages, which journals do
+//! not store.
 
 use std::collections::BTreeMap;
 

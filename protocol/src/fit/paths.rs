@@ -1,4 +1,5 @@
-//! The first condition: a role's moves are a path of its new machine.
+//! The first condition for moving a session to a new protocol: each role's past moves are a path of its new state
+//! machine.
 
 use std::mem::discriminant;
 

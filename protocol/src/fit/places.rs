@@ -1,4 +1,5 @@
-//! The second condition: a checkpoint has one place in the new machine.
+//! The second condition for moving a session to a new protocol: each checkpoint corresponds to one state of the new
+//! machine.
 
 use std::collections::{BTreeSet, HashSet};
 

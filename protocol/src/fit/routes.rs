@@ -1,4 +1,4 @@
-//! A role's machine as a plain graph around one checkpoint, with the number of times that its paths contain a message.
+//! Finds the paths of a role's state machine around one checkpoint, and how often each contains a message.
 
 use std::collections::{HashMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! The third condition: searches for a run of a protocol that reaches a position.
+//! The third condition for moving a session to a new protocol: some run of that protocol reaches the session's
+//! position.
 //!
 //! Every run that it finds is real, so its bounds and reductions can only turn a fit into "not proved". From each position it advances
 //! only one role that differs from the target, or the roles for which that one waits. Lanes advance one at a time.

@@ -1,4 +1,4 @@
-//! The flow of control as a Graphviz digraph.
+//! Renders a protocol's control flow as a Graphviz digraph.
 //!
 //! A node for each interaction, a diamond for each choice, an ellipse for each loop, bars where parallel parts begin and
 //! end. Dashed edges lead back to a loop.

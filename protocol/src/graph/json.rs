@@ -1,4 +1,4 @@
-//! The tree of a conversation as JSON.
+//! Renders a protocol's graph as JSON.
 
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};

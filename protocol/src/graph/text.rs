@@ -1,4 +1,4 @@
-//! The listing for a terminal: numbers in the margin, frames as lines on the left.
+//! Renders a protocol as a listing for a terminal: numbers in the margin, and blocks as lines on the left.
 //!
 //! ```text
 //! Booking: A, B

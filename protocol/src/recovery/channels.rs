@@ -1,4 +1,4 @@
-//! The ledger: a run's histories indexed by channel, at a cut that only moves backwards.
+//! Indexes a run's sends and receives by channel, at a cut that only moves backwards.
 //!
 //! Positions are counted from the bases of the histories here, messages from the start of the session.
 //!

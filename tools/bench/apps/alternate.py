@@ -1,6 +1,16 @@
 """Compares two builds of Rekindle. Both clusters stay up, and take turns at short slices of load.
 
 A shared machine changes its speed within seconds, so only neighbouring slices are compared.
+
+They take turns at 0.4 s of load. Each row has the median ratio of neighbouring slices, with its 95% confidence
+interval. Costs are per order, round, step or second at rest.
+
+* the workload's figure: latency or throughput, which varies too much for a gain of 5% to show.
+* wake-ups: those of all threads.
+* Python: CPU time of the client and the workers.
+* Rust: CPU time of the nodes and the agents.
+* Python / Rust: their quotient. Noise slows both sides, so the unchanged side is a control for the other. A change in
+  batching moves both.
 """
 
 import argparse

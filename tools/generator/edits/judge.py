@@ -1,4 +1,30 @@
-"""Compares the outside world, and what the client was told, with the promise about edits. It knows no rule of matching."""
+"""Compares the outside world, and what the client was told, with the promise about edits. It knows no rule of matching.
+
+A program is *safe* if its new code repeats the requests up to the stop, as it does after a harmless or patched edit.
+The rules require:
+
+* `request`, `missing`, `shared`: each receipt in the result is an effect of exactly that request, unless its step is
+  reported.
+* `repeat`: no request has more effects than either version asks for, even with a report.
+* `key`, `surplus`: one request for each key, and no effect outside the result, unless its step is reported.
+* `data`: no effect that neither version asks for.
+* `draw`: each draw keeps its value, and differs from the others.
+* `undo`, `undone`, `uncompensated`: a failing session, and no other, undoes its effects with their original arguments.
+* `needless pause`, `needless report`, `run`: a safe program ends in silence, with the expected branch of each patch.
+* `no pause`, `late pause`: under `on_change="pause"`, a change pauses the session before any new effect.
+* `verdict`, `move`, `needless doubt`: the verdict equals the real replay, only `differs` strands a session, and
+  declared steps are never `unchecked`.
+* `skipped wait`: a session whose open wait was removed pauses, or is reported.
+* `status`: no session fails or hangs because of an edit.
+
+The promise has three limits, which the judge allows:
+
+* If the request of an opaque call has changed, the trial's warning counts as a report.
+* A program is *racy* if it makes opaque calls of one name in no fixed order. It may pause, report or warn in its log
+  without an edit, and two of its replays need not agree.
+* In a *late stop*, a replay ends as `changed` or `unchecked`, as its trial did, and a live call then fits a taken
+  record better. No trial reaches that call.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Kills the agent or the leader, or deploys a revision. Each affects all sessions, so one serves many requests."""
+"""Kills the agent or the leader, or deploys a revision. Each affects all sessions, so one serves many requests.
+
+With `--attached`, all roles of the Python or Rust interpreter run in one `rekindle worker`, which is restarted when it
+exits. It is saturated and dies every few seconds, so a long program may not finish its replay until the load ends. The
+oracle replaces it gracefully for each upgrade, and kills, cuts off and freezes it in turn. The Rust interpreter is only
+killed.
+"""
 
 from __future__ import annotations
 

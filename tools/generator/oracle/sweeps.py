@@ -1,4 +1,19 @@
-"""Runs a pipelined plan once for each of its points."""
+"""Runs a pipelined plan once for each of its points.
+
+`--oracle --every-point` checks pipelined commit with the Python interpreter. It takes only the outlines of pipelined
+plans, and runs each once for each of its points, at which the agent is killed. The plans keep their exceptions, but
+have no operations and no kills of workers. Each request contains the key of its task's last receipt, and a repeated
+read has another key, so the judge sees an effect that rests on a lost outcome.
+
+The summary counts the *runs that lost a seen outcome*: a step ran again, was looked up or became unknown after its role
+had got the result. The mode fails if there is none. It adds two rules to those of the judge:
+
+* `lost`: no such step has a compensation, or belongs to a workflow without pipelining.
+* `missed`: each point gets its kill within five runs.
+
+The points are those that a role can observe. The simulation in `agent/app-core/tests/it/jobs/pipelining.rs` kills the
+agent after every frame.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Turns a generated program into one whose outcome does not depend on timing."""
+"""Turns a generated program into one whose outcome does not depend on timing.
+
+The programs have no kills, timeouts or evictions, and each race has one possible winner. Only a pause, which stops the
+other roles wherever they are, still depends on timing. With `--previous OLD_BINARY old/clients/python`, a paused
+program that differs runs up to 410 more times on the old release, and passes only if one of those runs has exactly the
+new outcome. The programs gain compensations that read changed objects, and in Python objects that hold a connection
+across a replay. Both have the declarations without which a session would pause. A step that loses its connection has no
+lookup, because release 0.8.0 retries it without one.
+"""
 
 from __future__ import annotations
 

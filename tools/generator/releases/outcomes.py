@@ -1,4 +1,9 @@
-"""What a program did, in a form that is equal for any two runs on one release."""
+"""What a program did, in a form that is equal for any two runs on one release.
+
+An outcome has the result, outputs and replies, each session's status, pauses and `orphaned_steps`, and the provider's
+ledger of calls, effects, lookups and compensations. It omits the order between concurrent tasks, the wording of
+reasons, and drawn numbers and times. Keys and UUIDs count only as equal or different.
+"""
 
 from __future__ import annotations
 

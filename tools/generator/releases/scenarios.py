@@ -2,6 +2,9 @@
 
 Each has one right outcome, which is what plain asyncio or the provider's ledger would show. The workflows are in
 `../../generator-app/scenarios.py`.
+
+They have negative seeds. They check that each wait lasts at least its time, so a slow machine can hide a difference but
+not cause one. A wait that has become longer goes unnoticed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,12 @@
-"""Compares a repaired session with the corrected program's plain run."""
+"""Compares a repaired session with the corrected program's plain run.
+
+Some children mail a link and pay after the click, which arrives before the repair, right after it, during its pause or
+later. The operator passes only the flags that a refusal asks for. The rules require:
+
+* `unseen question`: a click pays only the amount that its mail has shown.
+* `stale answer`: after the repair, a click counts only for a child that the corrected program calls too.
+* `unconfirmed repeat`: a mail or a child that stays beside its replacement was named in `confirm`.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,28 @@
 """Compares the provider's ledger with that of each right course, and accepts any. It uses no clock.
 
 It has one allowance. An abandoned step may act before its role's next effect, if it is then claimed, compensated or listed.
+
+The rules require:
+
+* `cleanup`, `missing`, `surplus`, `twice`: the effects of the reference, each once, and no others.
+* `order`, `child order`: no step reaches the provider before an earlier step, or a cancelled child, has settled.
+* `leftover`: a step that acts after its caller gave up is claimed by an equal call, compensated or listed. This is the
+  only allowance.
+* `uncompensated`, `undone`, `undo order`: the compensations of a stopped or failed role follow its cleanup, newest
+  first.
+* `unlisted`, `needless report`: `orphaned_steps` has each refused step and failed cleanup, and no received step, unless
+  it overlapped an abandoned call, or is reversible and its `gather` or task group has raised.
+* `lost`: a success is compensated or listed if a call that was open beside it is abandoned with a block that holds
+  both.
+* `status`: each session ends as in the reference.
+* `course`, `stuck`: each operation begins, returns, fails or is cancelled as in asyncio. After a fifth of `--timeout`
+  without an event, all gates open.
+
+Any right course of a program passes. The reference cannot predict about a tenth of the programs: those with a cleanup
+that never ends, with tasks, promises or cleanups that outlast their role, with a stop that follows the role's end or
+leaves no mark, with a role that keeps asking after its stop, and with too many orders of events. The summary counts
+each kind. They run without gates from their stop on, and only `twice`, `leftover`, `uncompensated`, `undone` and
+`status` apply.
 """
 
 from __future__ import annotations

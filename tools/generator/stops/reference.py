@@ -6,6 +6,9 @@ the lasting stop of TypeScript and Rust.
 Whenever all tasks wait, one thing happens. A real run cannot be made to delay a timer or a message between sessions, so these
 *free* events come first. Otherwise one *gate* opens: the provider answers a step, the client sends a signal, or the stop
 arrives. The *marks* that the program has noted since the previous gate tell a real run when it has reached that point.
+
+The Python reference differs from `asyncio.run` in three rules. The role's end waits for shielded tasks, and cancels no
+task that is already unwinding. A stop cancels each child outside a shield, together with the task that waits for it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-//! Connects the voter of a replicated role to its session and to the instances of its copies.
+//! Routes the frames of a role with `replicas` between its session, its copies, and the voter that compares those
+//! copies.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::Release;

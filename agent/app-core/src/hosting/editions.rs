@@ -1,4 +1,4 @@
-//! Tells a stopping session which edition the worker of each role has registered.
+//! Tells a session that is being cancelled which journal format (*edition*) each role's worker writes.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The engine's records of one session and of its instances.
+//! What the agent keeps for each session that it hosts, and for each running instance of that session's roles.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

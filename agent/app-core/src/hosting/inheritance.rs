@@ -1,4 +1,4 @@
-//! Takes over the instances that have outlived an earlier home agent of their session.
+//! Takes over the roles that kept running on other agents when their session's own (*home*) agent was lost.
 //!
 //! Invariant: the session does not advance until every agent of its layout has handed its instances over, or has confirmed their end.
 

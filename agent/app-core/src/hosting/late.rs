@@ -1,4 +1,5 @@
-//! Directs a worker through the compensation of a late success. Its instance may be gone by then, and even its session.
+//! Asks a worker to compensate a step that succeeded after its role had stopped waiting for it. The role's instance may
+//! be gone by then, and even its session.
 
 use std::collections::BTreeMap;
 

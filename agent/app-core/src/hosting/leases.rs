@@ -1,4 +1,7 @@
-//! Moves instances off attached workers that drain or whose leases end, and onto those that arrive.
+//! Moves role instances away from attached workers that shut down or lose their lease, and onto newly connected ones.
+//!
+//! A session whose role has had no worker for 1 s returns to the queue, unless that would roll back a role which has
+//! one. If it then continues on another agent, its `start` has no `recovery`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Gives the places of attached workers to waiting steps, and moves waiting roles to workers with free places.
+//! Gives the free step slots of workers with `max_steps` to waiting steps, and moves waiting roles to workers that have
+//! some.
 
 use std::collections::{BTreeMap, BTreeSet};
 

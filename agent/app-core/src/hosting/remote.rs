@@ -1,4 +1,4 @@
-//! The instances of a spread session that run on other agents, or wait for one.
+//! Tracks the roles of a session with `spread` that run on other agents, or wait for one.
 //!
 //! Invariant: a remote process counts as gone only when its agent has reported the exit, or its delegation has ended.
 

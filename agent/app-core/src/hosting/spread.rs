@@ -1,4 +1,5 @@
-//! The engine's view of one session's layout: its delegations to other agents, and the instances that wait for one.
+//! For a session whose roles run on several agents: which other agent may run which role, and which roles still wait
+//! for one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

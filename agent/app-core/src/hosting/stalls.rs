@@ -2,6 +2,9 @@
 //!
 //! The probe is an `abort` for an instance that never existed, which every worker confirms from its event loop. Only processes with a
 //! busy instance are probed. A stall is measured in checks, so that a pause of the agent itself does not count.
+//!
+//! A stall is logged in the session of the blocking instance, or else of every busy one. The process is killed at
+//! `stall_timeout`, or once a step is well beyond its timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

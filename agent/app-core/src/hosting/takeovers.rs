@@ -1,5 +1,9 @@
 //! Decides between the return of a silent attached worker and the takeover of its work.
 //!
+//! An outcome still counts after that delay, until the role starts in another process. That is a *takeover*. If the
+//! step is not idempotent, the session lists it in `orphaned_steps` when it ends, unless a lookup finds its effect. If
+//! the session pauses instead, `resume` first asks the process, and uses its success.
+//!
 //! Invariant: an absent instance counts as running until its process returns or confirms its end, or its delay has passed.
 
 use bytes::Bytes;

@@ -1,4 +1,5 @@
-//! Relates the transcript of an instance on another agent to its journal, so that the instance can outlive the session's home agent.
+//! Labels the frames of a role that runs on another agent with their journal positions, so that the role can keep
+//! running if the session's own agent is lost.
 
 use std::collections::VecDeque;
 

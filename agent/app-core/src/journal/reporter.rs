@@ -1,5 +1,10 @@
 //! Batches a session's records into reports for the log. One report is in flight at a time, and records are queued until something needs
 //! them to be durable, so that a short session costs few entries.
+//!
+//! A start, a finish, an eviction and an attempt of a read-only step take one entry each. A timer, a signal that wakes
+//! an evicted session and any other attempt take two, except an idempotent one without a compensation under
+//! `on_change="report"`. Outputs, questions, checkpoints, log lines and a choice before a step add an entry if no other
+//! is due. Every 256 KiB of records also adds one.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,5 @@
-//! One role's journal and the monitor's position in it. A new instance rewinds to the checkpoint and replays the recorded events; after the
-//! last one it is live, and its new events are appended.
+//! One role's journal, and the role's position in it. A restarted role goes back to its checkpoint and replays the
+//! recorded events; after the last one, its new events are appended.
 //!
 //! Invariants
 //! * the position is between the base checkpoint and the end, and only a live instance changes the end;

@@ -1,4 +1,4 @@
-//! Why the agent stops an instance of a role.
+//! The reasons for which the agent stops a running role, such as a protocol violation or a replay that differs.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What a session stores about its attached workers, and learns from them.
+//! Records which versions of attached workers have run a session's roles, and the deaths of those workers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

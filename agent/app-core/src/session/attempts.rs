@@ -1,4 +1,4 @@
-//! Lets the attempts of a role outlive the connection of its attached worker, and the session's agent.
+//! Keeps a role's running steps alive when its attached worker loses the connection, or the session loses its agent.
 //!
 //! The instance that requested them never continues. It stays *suspended* with its running steps, so cancellations and rollbacks wait for
 //! those as usual. Then the role replays.

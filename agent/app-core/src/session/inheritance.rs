@@ -1,4 +1,5 @@
-//! A session's part in a [handover](crate::handover): it marks its instances' journal positions, and continues with inherited instances.
+//! A session's part in a [handover](crate::handover) to a new agent: records its roles' journal positions, and
+//! continues with the roles that have kept running elsewhere.
 
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{Restart, RestartKind};

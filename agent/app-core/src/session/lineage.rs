@@ -1,4 +1,4 @@
-//! Tells an instance how many of its events are recorded and, in a fork, which are those of its originals.
+//! Tells a starting role how many events it has to replay and, in a fork, which of them come from the original session.
 
 use std::collections::BTreeSet;
 

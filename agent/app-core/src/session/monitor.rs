@@ -1,4 +1,4 @@
-//! Explains how an instance departs from its protocol or from its journal.
+//! Writes the error for a role that breaks its protocol, or whose replay differs from its journal.
 
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Network, Transition, declared_name};

@@ -1,4 +1,5 @@
-//! What a role needs from a worker with `max_steps`, and whether it can leave a full one.
+//! Counts the step slots that a role needs in a worker with `max_steps`, and decides whether it can leave a full
+//! worker.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;

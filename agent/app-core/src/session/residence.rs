@@ -1,6 +1,11 @@
 //! Decides when a session finishes, pauses or leaves this agent.
 //!
 //! Eviction waits an extra millisecond per journal event, because a long journal is expensive to replay.
+//!
+//! A nondeterministic role loses everything since its checkpoint when it leaves its process. It is therefore evicted
+//! only if there has been no step, message, published value, stream item, callback or `about=` since then. A drain or a
+//! pause waits `abort_timeout` for a role that only waits, and then rolls it back. Until then, a signal or timer still
+//! lets the role run to its next checkpoint.
 
 use rekindle_statemachine::apps::journal::{Record, Release};
 use rekindle_statemachine::apps::limits;

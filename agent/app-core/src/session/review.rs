@@ -1,7 +1,13 @@
-//! Keeps an instance from doing anything new until its replay has been judged.
+//! Keeps a replaying role from doing anything new until its differences from the journal have been evaluated.
 //!
 //! A changed request takes its record at first, even if the change stops the replay. The rest of the replay has no effect, and shows
 //! whether an argument or the order has changed. So a pause can name the true difference, and all of its occurrences.
+//!
+//! The verdict waits until the role has returned to the steps and children that had begun, and to its open waits and
+//! timers that have a signature, unless it had cancelled them. A role that never blocks gets six claim timeouts for
+//! that. An omitted effect is a change, and always stops edited code. An omitted wait, timer or read-only step is a
+//! change if the code was edited. A step whose failure was deleted for another attempt may change without a pause,
+//! because correcting its arguments is the usual repair.
 
 use rekindle_statemachine::apps::journal::Event;
 use rekindle_statemachine::ids::EntryTime;

@@ -1,4 +1,4 @@
-//! Builds a session from its assignment.
+//! Builds a session's state from the directive in which the leader assigns it to this agent.
 
 use std::sync::Arc;
 

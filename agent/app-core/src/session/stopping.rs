@@ -1,7 +1,12 @@
-//! Brings a session's stop to the calls that a role of edition 3 awaits.
+//! Delivers a session's cancellation or failure (its *stop*) to the calls that a role awaits, in edition 3.
 //!
 //! The stop is an event among the role's answers, and ends no request. The SDK abandons the calls that it affects. Once the role has
 //! returned from its cleanup, `cancel` starts its compensations.
+//!
+//! The event stores the number of requests that were pending, and a replay gets the stop once it has made as many. If a
+//! replay asks for an effect that has no record, the role restarts and gets the stop before its last answer. So the
+//! effect does not start, and a `finally` block that it belongs to still runs. A worker that does not confirm the stop
+//! within 10 s or its steps' grace, whichever is longer, loses its instance, and those steps stay in doubt.
 
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::journal::{Event, Record, StopNote, StopPoint};

@@ -1,5 +1,11 @@
 //! A trial replays a copy of a session's journals against other code, to find out whether the session could move to that code.
 //!
+//! A trial ends when each role has handled its last answers, and has shown its next action or waits. A role that never
+//! blocks gets 5 s for those answers, or 30 s without a pending request. After two minutes without progress, the
+//! verdict is `unchecked`. A trial cannot see past the end of the journal. Under `"report"`, a changed request runs
+//! under the key of an interrupted one, and a later request may still stop the session when it fits a taken record
+//! better. So the verdict "changed" does not promise that the session completes.
+//!
 //! Invariant: a trial has no effect. No step runs, and nothing is reported or streamed.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Checks the rules of `docs/internals/matching.md` for pairs of an old and a new program, with the crash of the worker or the agent at
+//! Checks the rules of `interactions::matching` for pairs of an old and a new program, with the crash of the worker or the agent at
 //! each point. `REKINDLE_ALL_POINTS=1` searches all pairs of up to three calls, of which the tiers take a sample.
 
 mod judge;

@@ -3,6 +3,12 @@
 //!
 //! A failure prints its shortest trace. `REKINDLE_PROGRAM=Roles-Book` selects programs of the search by a part of their names, and
 //! `REKINDLE_SEEDS=N` sets the number of random ones. `REKINDLE_ALL_POINTS=1` puts both of two crashes at every point, for all programs.
+//!
+//! In the slow tier it searches 162 programs: three interactions for each ordered pair of nine kinds, in two tasks or
+//! two roles. Each gets one crash at every point, and two crashes of which the first follows the last interaction. The
+//! search uses one order of frames, and longer seeded programs use random ones. Steps that act and then raise, time out
+//! or succeed late get a crash, a cancellation and a rewind at every point. A stop takes the place of every move, with
+//! a crash at each point before or after it. With `--nocapture` it prints its bounds and its number of states.
 
 mod findings;
 mod judge;

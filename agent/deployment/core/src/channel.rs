@@ -1,4 +1,4 @@
-//! Messages between roles.
+//! The channels that carry messages between the roles of a deployment file: inboxes, outboxes and fencing.
 //!
 //! A channel is an ordered pair of roles. Its sender's supervisor keeps an [`outbox::Outbox`], its receiver's supervisor
 //! an [`inbox::Inbox`]; messages are numbered from 1. Between supervisors they travel as [`message::RoutedMessage`]s; between two

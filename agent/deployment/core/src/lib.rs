@@ -1,11 +1,11 @@
 //! The pure core of an agent for deployment files: it handles directives, workers' lines, messages and timeouts. This engine is frozen, and
 //! gets only fixes.
 //!
-//! A [`Session`] is all roles of one session that run on one agent. Orders, lines, exits, messages and the time go in,
+//! A [`Session`] is all roles of one session that run on one agent. Directives, lines, exits, messages and the time go in,
 //! [`Effect`]s come out, and messages go out through a [`Wire`]. Processes, disks, streams and the worker's pipes are
 //! around it, in `rekindle-agent`; the simulation in `jepsen-tests/src/sim` puts others there.
 //!
-//! * `session`: obeys orders, carries messages, reports.
+//! * `session`: follows directives, carries messages, reports.
 //! * `role`: one role's monitor, replay, borders and checkpoints.
 //! * `channel`: messages between roles: inboxes, outboxes, fencing.
 //! * [`store`]: what is kept on disk of sessions with retention `durable`, and what waits for that.

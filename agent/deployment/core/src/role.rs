@@ -1,4 +1,4 @@
-//! One role of a session as its local supervisor sees it.
+//! The agent's state for one role of a deployment file's session.
 //!
 //! Invariants
 //! * `monitor` holds the events that stand; while `replay` is set, the process has done fewer of them;

@@ -1,8 +1,8 @@
-//! What is kept on disk of sessions with retention `durable`: the events and the messages of an agent's roles, from the
-//! stable line on.
+//! The data that an agent stores for sessions with retention `durable`: its roles' events and messages since the stable
+//! line.
 //!
-//! * [`Change`] is what a session asks to be kept, [`StoredSession`] what comes back after the agent was killed. What a change means
-//!   is said by [`StoredSession::apply`], which every disk is held against.
+//! * [`Change`] is what a session asks to be kept, [`StoredSession`] what comes back after the agent was killed. Tests compare
+//!   every disk with [`StoredSession::apply`], which defines each change.
 //! * `ledger` counts what is asked and what is on disk. Nothing that depends on a change leaves the agent before the change
 //!   is synced: no message, no acknowledgement, no report to the cluster. So whatever others know of a role, its disk knows.
 

@@ -1,4 +1,4 @@
-//! Answers to messages, several at a time: where one message follows the other, an answer for each would be half of the work.
+//! Acknowledges messages in batches, because one acknowledgement for each message would double the traffic.
 
 use std::pin::Pin;
 use std::time::Duration;

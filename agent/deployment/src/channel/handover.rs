@@ -1,4 +1,4 @@
-//! Messages as they travel, and those of a role on their way from the agent that it has left to the one that it goes to.
+//! Encodes messages for the network, and transfers a moving role's messages from its old agent to its new one.
 
 use std::sync::Arc;
 use std::time::Duration;

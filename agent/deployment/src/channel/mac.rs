@@ -1,4 +1,4 @@
-//! Seals: how an agent knows that a message, or an answer to one, is from another agent of the session.
+//! The MACs by which an agent verifies that a message or an acknowledgement comes from another agent of the session.
 //!
 //! Any peer that reaches an agent's port can write to its channels, so both carry a MAC: BLAKE3 over every other
 //! field, keyed with the session's secret, which only the session's agents have, from their orders. The secret itself does

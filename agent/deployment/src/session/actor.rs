@@ -1,4 +1,4 @@
-//! The task that owns a session: brings it inputs, carries out its effects.
+//! The task that owns a session's pure core: passes it inputs, and performs its effects.
 //!
 //! Invariants
 //! * the actor waits for nothing but its own inputs: neither for the link, nor for carriers, nor for workers;

@@ -1,4 +1,4 @@
-//! The receiving end of carriers: hands messages to their sessions and answers what is held.
+//! Receives the message streams of other agents: passes each message to its session, and acknowledges it.
 //!
 //! Invariant: no session hears of a message that is not sealed with its secret; the stream that brought it ends.
 

@@ -1,4 +1,4 @@
-//! What the parts of an agent share.
+//! The settings and resources of an agent that all its sessions of deployment files share.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

@@ -1,4 +1,4 @@
-//! The ways of one session to other agents, opened when first needed.
+//! One session's connections to other agents, opened when first needed.
 
 use std::collections::HashMap;
 

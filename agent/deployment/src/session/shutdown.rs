@@ -1,4 +1,4 @@
-//! How a session is told that it is over on this agent.
+//! The signal that ends a session on this agent.
 
 use std::sync::{Arc, OnceLock};
 

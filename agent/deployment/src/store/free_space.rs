@@ -1,4 +1,4 @@
-//! Whether there is room on the disk. Without it no changes are written, so sessions wait: a write that fails would end the agent.
+//! Monitors free disk space. Without it, sessions wait instead of writing, because a failed write would end the agent.
 
 use std::io;
 use std::path::PathBuf;

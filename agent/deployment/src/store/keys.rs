@@ -1,4 +1,4 @@
-//! Keys and values on disk.
+//! The encoding of the keys and values in an agent's database.
 //!
 //! A key is: length of the session's name, name, generation, role, kind, peer, index; numbers big-endian. So all that is kept
 //! of a session, of a role, and of a channel lies together, in order. The keys without a name describe the store.

@@ -1,4 +1,4 @@
-//! The disk of an agent, for sessions with retention `durable`: what is kept there is said in `rekindle_deployment_core::store`.
+//! An agent's disk store for sessions with retention `durable`. `rekindle_deployment_core::store` defines its content.
 //!
 //! * `writer` is the one thread that writes, for all sessions at once; `disk` is the database below it;
 //! * `free_space` says when it has to wait.

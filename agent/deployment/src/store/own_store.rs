@@ -1,4 +1,12 @@
-//! This agent's store, as reported to the cluster.
+//! The identity and the progress of this agent's disk store, which it reports to the cluster.
+//!
+//! Under `durable`, a starting agent reports how far its roles got according to its disk. If the Raft log records later
+//! positions, the disk is an older copy and is discarded. A copy that lacks only unreported events is accepted: peers
+//! resend what is missing and roll back where needed. If such a peer loses its own disk first, both disks count as
+//! lost.
+//!
+//! A moving role belongs to its old disk until the new agent has synced its events and messages and acknowledged the
+//! restart.
 
 use rekindle_proto::convert::disk;
 use rekindle_proto::v1;

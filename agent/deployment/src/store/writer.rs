@@ -1,11 +1,11 @@
-//! The one thread that writes to an agent's disk: what all sessions ask for meanwhile shares a sync.
+//! The one thread that writes to an agent's disk. The changes that all sessions queue meanwhile share one sync.
 //!
 //! Invariants
-//! * jobs are done in the order in which they were given, as far as anybody can tell;
-//! * only changes wait for room: the lease, the end of a session and the end of the agent depend on the other jobs;
-//! * nobody hears of a change before it is synced;
-//! * after a write that failed nothing is written, and nobody hears of anything: the agent ends, and what comes after it
-//!   finds on disk whatever anybody was told of.
+//! * jobs are done in the order in which they were given, as far as a caller can observe;
+//! * only changes wait for free space: the lease, the end of a session and the end of the agent depend on the other jobs;
+//! * no change is acknowledged before it is synced;
+//! * after a write that failed nothing is written or acknowledged: the agent exits, and its successor finds every
+//!   acknowledged change on disk.
 //!
 //! The queue needs no bound of its own: a session has at most one batch of changes in it, and what it may add to the next one
 //! is bounded: by `unsynced_bytes` for its senders here, and by their windows for those elsewhere.

@@ -1,4 +1,4 @@
-//! Connects one engine to the attached workers.
+//! Passes frames and connection events between the agent's core and the workers that run in users' own processes.
 
 use std::collections::HashMap;
 use std::sync::Arc;

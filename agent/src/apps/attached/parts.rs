@@ -1,4 +1,8 @@
 //! Keeps large frames from delaying renewals, and from exhausting the agent's memory.
+//!
+//! A step outcome, output or result above 4 MiB is in transit until the blob store has it. No value counts against a
+//! limit for more than 30 s. Messages and checkpoints count only until they have arrived, and then against their
+//! session's limits.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The attached workers of one lease of the agent. It tells the leader and the engines about each change.
+//! Lists the attached workers that are connected during one lease of the agent, and reports each change to the leader
+//! and to the agent's cores.
 //!
 //! The engine of real sessions and those of trials share the connections. Each has a *lane*: the high bits of its instance ids.
 

@@ -1,4 +1,4 @@
-//! The end of the agent's lease as a file, which containers mount.
+//! Writes the expiry time of the agent's lease to a file, which the containers of workers mount.
 //!
 //! A container's processes belong to the Docker daemon, so the keeper cannot freeze them. The relay inside each container does that
 //! when the time in this file has passed. If the file is written late, containers only stop too early.

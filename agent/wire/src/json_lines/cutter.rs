@@ -1,4 +1,4 @@
-//! Where a worker's lines begin and end.
+//! Splits a worker's output into JSON lines.
 //!
 //! A line ends at its line break. A worker that forgets that one, and waits for an answer, would wait for ever: so an object that
 //! is whole counts as a line too, once nothing more came for a moment. It cannot be the beginning of another one.

@@ -1,4 +1,4 @@
-//! `rekindle embedded`: a user of the cluster that the processes of one directory share.
+//! `rekindle embedded`: starts or joins the embedded cluster that all processes of one project directory share.
 
 mod copies;
 pub(crate) mod discovery;

@@ -310,7 +310,7 @@ fn no_crate_re_exports_another() {
     }
 }
 
-/// The agent and its core use the state machine's types, but never run it.
+/// The agent's shell and the deployment core use only these modules of the state machine, and apply no log entry.
 #[test]
 fn the_agent_uses_only_the_types_of_the_state_machine() {
     const ALLOWED_MODULES: &[&str] = &[

@@ -1,4 +1,4 @@
-//! A pool with `crash` branches in Rust. ../../README.md describes the app.
+//! A pool with `crash` branches in Rust. See `apps/crashes.py`.
 
 use std::process::ExitCode;
 use std::time::Duration;

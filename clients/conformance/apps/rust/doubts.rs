@@ -1,4 +1,4 @@
-//! Steps that act and do not succeed. ../../README.md describes the scripts.
+//! Steps that act and do not succeed. See `apps/doubts.py`.
 
 use std::collections::BTreeMap;
 use std::future::{Ready, ready};

@@ -1,4 +1,4 @@
-//! A deterministic role whose script is edited at its first crash. ../../README.md describes the scripts.
+//! A deterministic role whose script is edited at its first crash. See `apps/edits.py`.
 
 use std::collections::{BTreeMap, HashSet};
 use std::future::{Ready, ready};

@@ -1,4 +1,4 @@
-//! Families, `on failure`, `after` and `crash` branches, and child sessions in Rust. ../../README.md describes the app.
+//! Families, `on failure`, `after` and `crash` branches, and child sessions in Rust. See `apps/families.py`.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Programs that once repeated an effect or lost a compensation, in Rust. ../../README.md describes each.
+//! Programs that once repeated an effect or lost a compensation, in Rust. See `test_faults.py`.
 
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-//! UUIDs and idempotency keys through rollbacks. ../../README.md describes the workflows.
+//! UUIDs and idempotency keys through rollbacks. See `apps/keys.py`.
 
 use rekindle_sdk::{App, Context, OnOrphan, Result, Retry, RoleSettings, idempotency_key};
 

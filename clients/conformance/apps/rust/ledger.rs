@@ -1,4 +1,4 @@
-//! A role that acts differently after its crash. ../../README.md describes the scripts.
+//! A role that acts differently after its crash. See `apps/ledger.py`.
 
 use std::future::{Ready, ready};
 use std::time::Duration;

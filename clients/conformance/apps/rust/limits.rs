@@ -1,4 +1,4 @@
-//! Flow control in Rust. ../../README.md describes the app.
+//! Flow control in Rust. See `apps/limits.py`.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `ask`, `messages` and `link`. ../../README.md describes the app.
+//! `ask`, `messages` and `link`. See `apps/links.py`.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Orders whose steps outlast a fault. ../../README.md describes the app.
+//! Orders whose steps outlast a fault. See `apps/outages.py`.
 
 use std::fs::{self, File};
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Steps that name their retry delay, and children that get their parent's priority. ../../README.md describes the app.
+//! Steps that name their retry delay, and children that get their parent's priority. See `apps/pacing.py`.
 
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-//! Two releases of an app, of which the second adds a role under a patch. ../../README.md describes it.
+//! Two releases of an app, of which the second adds a role under a patch. See `apps/patches.py`.
 
 use std::time::Duration;
 

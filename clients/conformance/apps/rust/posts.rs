@@ -1,4 +1,4 @@
-//! Signals between sessions, and heartbeats. ../../README.md describes the app.
+//! Signals between sessions, and heartbeats. See `apps/posts.py`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

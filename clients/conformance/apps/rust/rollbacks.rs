@@ -1,4 +1,4 @@
-//! A nondeterministic role in Rust. ../../README.md describes the app.
+//! A nondeterministic role in Rust. See `test_nondeterminism.py`.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

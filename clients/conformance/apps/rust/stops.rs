@@ -1,4 +1,4 @@
-//! Stops and dropped futures. ../../README.md describes the scenarios.
+//! Stops and dropped futures. See `apps/stops.py`.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -136,7 +136,12 @@ class _BaseHandle(Generic[Result]):
 
 
 class AsyncClient(_BaseClient):
-    """`Client` for asyncio, with the same arguments and methods. Use it in one event loop."""
+    """`Client` for asyncio, with the same arguments and methods. Use it in one event loop.
+
+    While it is busy, it sends starts and waits through one stream, and falls back to unary calls if a node or proxy
+    rejects that. If you close the event loop yourself, without `asyncio.run`, close the client first: an open stream
+    keeps its connection until the process exits.
+    """
 
     _api = grpc.aio
     _call = staticmethod(_call)

@@ -1,4 +1,4 @@
-"""The streaming calls.
+"""The client's calls that return a stream of values, such as a session's outputs or logs.
 
 Each feed updates its request as it reads, so that a retry continues where the last attempt ended.
 """

@@ -1,4 +1,4 @@
-"""Recovers the digits of JSON numbers that become `Decimal`s. The parser has rounded them to floats."""
+"""Recovers the exact digits of JSON numbers that are decoded as `Decimal`, which the parser has rounded to floats."""
 
 from __future__ import annotations
 

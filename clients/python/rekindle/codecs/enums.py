@@ -1,4 +1,12 @@
-"""Notices that a recorded value stands for another member of its enum than it did, as after an edit of `auto()` members."""
+"""Notices that a recorded value stands for another member of its enum than it did, as after an edit of `auto()` members.
+
+Composite flags and the records of releases up to 0.5.0 go by value alone. So does a payload until the role first
+decodes it. A role therefore stops at its wait for a signal if an enum in that signal's type has been renumbered since
+the role started: the signal may have been sent before. A trial finds that only if the role has already reached the
+wait. Before the first wait, the check covers the types that the waiting function names, if the role's function reaches
+it through global functions. Give the members explicit values if the wait is in a method, or gets its type from a
+parameter.
+"""
 
 from __future__ import annotations
 

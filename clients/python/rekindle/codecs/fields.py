@@ -2,6 +2,12 @@
 
 A record notes the fields that its value lacked from the start as `unset`. Those stay absent. With a leading `+`, that
 note also lists the attributes that never were fields.
+
+A new optional parameter of the constructor of an exception, or of a subclass of a built-in type, gives the attribute of
+that name what the constructor stores. Validators run again only to rename a field.
+
+A key that the first decoding ignored does not count as lost. A role records several hundred different sets of ignored
+keys and refused payloads; beyond that, a warning names the payload that is no longer checked.
 """
 
 from __future__ import annotations

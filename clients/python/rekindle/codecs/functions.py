@@ -2,6 +2,10 @@
 
 A reference holds neither bytecode nor line numbers, so it survives another version of Python and edits around the
 function. Stored values name `build` and `unwrap` by this module's path, so they cannot move.
+
+After an edit of its body, a saved function runs the new body if its name is unique in the enclosing function, its
+parameters are the same, and it captures no new variable. A lambda has the name of its variable, or of the step in
+`ctx.step("name", …, compensate=lambda …)`. Any other change raises `PayloadError`, which names the function.
 """
 
 from __future__ import annotations

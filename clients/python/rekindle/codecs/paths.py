@@ -1,4 +1,9 @@
-"""Restores a path that another operating system has recorded, and whose class cannot be instantiated here."""
+"""Restores a path that another operating system has recorded, and whose class cannot be instantiated here.
+
+A `Path` that was recorded on Windows replays as a `Path` on Linux, and the reverse. If the other system would read it
+differently, as it would `C:\data`, it replays as a pure path of the recording system. As a step's argument, a path
+matches across systems too.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 The zones travel in a parameter of the content type, which other programs ignore: one entry for each string of the document
 that looks like a time, in a list that repeats. Where there is no content type, or no space in it, a zone follows its time as in RFC 9557:
 `2027-03-13T09:00:00-05:00[America/New_York]`. Any program may write that form.
+
+Other programs see that form in a schedule's input, a heartbeat, and a value that mixes more than about five zones. A
+zone without an IANA name whose offset varies, such as one of `dateutil`, does not decode.
 """
 
 from __future__ import annotations

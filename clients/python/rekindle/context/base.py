@@ -1,4 +1,4 @@
-"""What all calls of a role share."""
+"""The base class of `Context`, with the state and the checks that all its calls share."""
 
 from __future__ import annotations
 

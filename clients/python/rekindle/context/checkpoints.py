@@ -64,6 +64,20 @@ class Checkpoints(Base):
         A role that resumes here starts from its first line with `ctx.restored` set, and must reach this call without
         repeating earlier steps or messages.
 
+        The checkpoint may be at the start or the end of an iteration. Step keys, `ctx.now()`, `ctx.uuid()` and
+        `ctx.random` have the same values after a restore, also after edits that add comments, move lines or functions,
+        or rename variables. Sets keep their order, unless their members are hashed by address, as `None` is before
+        Python 3.12.
+
+        A restored role finds the values that it drew above its loop by the statements that drew them. Suppose that one
+        release changes `key = ctx.uuid()` there to `key = str(ctx.uuid())`, and adds another statement with
+        `ctx.uuid()`. Either could be the old one, so the replay stops. Leave the existing statement as it is, and add
+        the new one beside it. The same holds for `ctx.random`.
+
+        A role with `deterministic=False` saves at every call, unless it has `checkpoint_every` or a state above 64 KiB.
+        Even then it saves at its first call, and at the 64 calls after each child or step that is not read-only. If
+        such an effect follows a checkpoint that was not saved, a warning gives the reason.
+
         Args:
             state: Any value that a step could return, or a pair of functions `(save, load)` that each take a directory.
                 After a restore, the first call runs `load`.

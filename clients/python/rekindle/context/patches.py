@@ -1,4 +1,9 @@
-"""Changing code under running sessions."""
+"""Changing code under running sessions.
+
+`patched` is answered in the SDK, from the agent's account of what is recorded. A request would let other tasks run, so
+adding a patch would reorder their timers and messages. The marker is a memo and not an event, so a patch can be
+removed. Another memo keeps an answer of false.
+"""
 
 from __future__ import annotations
 

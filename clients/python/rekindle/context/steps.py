@@ -80,6 +80,10 @@ class Steps(Base):
         succeed. The role's next effect waits for that attempt, for at most the app's `cancel_grace`. An
         equal call gets its result. Otherwise it is compensated, or listed in `orphaned_steps` as "unreceived".
 
+        If a lookup raises anything but `rekindle.NotExecuted`, a retry calls it again, and the step finally raises
+        `OutcomeUnknown`. The retry after a timeout or a lost reply also calls it first. To pass `fn` an argument named
+        like one of the options, use `functools.partial(fn, timeout=5)`.
+
         Args:
             key: Names the step. It may be used repeatedly.
             fn: A coroutine function, or a function, which runs in a thread.

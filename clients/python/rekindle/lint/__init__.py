@@ -1,6 +1,12 @@
 """`rekindle check`: walks the code of each role through its state machine. Only the command line imports this.
 
-`docs/reference/check.md` explains the method.
+It is an abstract interpreter. It runs in the process that has imported the app, so names resolve to real functions. A
+family is checked for its first three members and one more of each kind. One walk has at most 100,000 steps.
+
+It cannot follow a role that sends or receives in a context manager or a recursive function, or that has too many paths.
+Nor can it follow tasks that must interleave if they share variables, start further tasks, handle a cancellation or run
+beside `ctx.gather`, or a role that needs an AI agent's protocol tools to reach its next message. It may miss a surplus
+message of a task that the role awaits in a loop, with `asyncio.wait` or with `return_exceptions=True`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The state of a walk, and the variables of the functions that it is in."""
+"""The state of the lint's pass over a role's code, and the variables of the functions that it is in."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""What the calls that send and receive do to a path. The rules are those of `agent/app-core/src/channels/`."""
+"""Applies a role's sends and receives to one path of the lint. The rules are those of `agent/app-core/src/channels/`.
+"""
 
 from __future__ import annotations
 

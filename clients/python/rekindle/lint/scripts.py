@@ -1,4 +1,6 @@
-"""The messages of a task as a state machine, so that they can be tried in any order with those of other tasks."""
+"""Models the messages of one asyncio task as a state machine, so that the lint can interleave them with those of other
+tasks.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the two kinds of server share."""
+"""The interface and the helpers that the MCP servers for an app and for an external role share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Uses the program's own cluster. `rekindle embedded` starts it, shares it and restarts it."""
+"""Connects to the embedded cluster of the program's directory, which `rekindle embedded` starts, shares and restarts.
+"""
 
 from __future__ import annotations
 

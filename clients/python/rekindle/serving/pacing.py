@@ -1,4 +1,4 @@
-"""Keeps renewals from queueing behind data, in the socket's buffers or in those of a proxy."""
+"""Keeps lease renewals from queueing behind data, in the socket's buffers or in those of a proxy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps the cluster informed of a call of `App.run`, and the user of what its session waits for."""
+"""Tells the cluster that a call of `App.run` is still alive, and the user what its session waits for."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes a map's output beside its place, and moves it there when it is complete. Each operation may be repeated."""
+"""Writes a map's output to a temporary file, and renames it when it is complete. Each operation may be repeated."""
 
 from __future__ import annotations
 

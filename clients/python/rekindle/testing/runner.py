@@ -149,6 +149,14 @@ def run(
     Steps run for real once. The runs with a crash reuse their outcomes, except for the step that the crash interrupts.
     If a role is not deterministic or has `on_divergence="rollback"`, every run has its own steps, result and outputs.
 
+    There are no replays at waits with `crash=` or `kill=`, in an app with a role that can roll back, while a step runs,
+    or after a stop or a step in doubt. More than 50 events after its last checkpoint, a role replays only when their
+    number has doubled.
+
+    A role's timeouts of asyncio, such as `asyncio.timeout` and `wait_for`, follow the simulated time in steps of 100
+    ms. While a step runs, they follow the real time. So that polling cannot slow a test down, the time stops for only
+    200 timeouts of one length, and for three calls of `asyncio.sleep` of one length from 2 s on.
+
     Args:
         app: The app, or a workflow's function.
         input: The session's input.

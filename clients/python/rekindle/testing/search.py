@@ -1,4 +1,4 @@
-"""Has the binary search for a crash that changes the session's outcome, and hosts the roles of each run."""
+"""Lets the `rekindle` binary try a crash at each point of a session, and hosts the roles of each of those runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""The workers of one run: the roles on the real worker runtime in this process, directed by the binary's search."""
+"""Hosts the roles of one test run in this process, on the real worker runtime. The `rekindle` binary injects the
+crashes.
+"""
 
 from __future__ import annotations
 

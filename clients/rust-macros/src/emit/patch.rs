@@ -1,4 +1,4 @@
-//! The method of a state that tests a patch.
+//! Generates the method `patched()` of a state in which the protocol has a `patch` block.
 
 use proc_macro2::TokenStream;
 use quote::quote;

@@ -1,4 +1,4 @@
-//! The methods of a state that receive, and the enums that they return.
+//! Generates the methods with which a state receives a message, and the enums that they return.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The methods of a state that send.
+//! Generates the methods with which a state sends a message.
 
 use proc_macro2::TokenStream;
 use quote::quote;

@@ -1,4 +1,4 @@
-//! Where a callback or a link is reached.
+//! The URL of a callback or an approval link.
 
 use std::fmt::Write;
 

@@ -26,6 +26,13 @@ const AMBIGUOUS_DRAW_WARNING: &str = "the restored role drew a UUID or random nu
 impl Context {
     /// The state of the checkpoint from which the role resumes, if any.
     ///
+    /// The values of `uuid`, `random` and `now` that a role draws before it calls this are found by their order. Later
+    /// ones are found by their column and their distance from this call, so draw first where you can. A typed role has
+    /// no such call, so its draws are found by column and line. It is safer to keep their values in its checkpoint.
+    ///
+    /// A nondeterministic role's checkpoint is stored before the effect that follows it, even if it is not due. If that
+    /// is impossible, the session's log says why.
+    ///
     /// # Errors
     /// [`ErrorKind::Payload`](crate::ErrorKind::Payload) if the state does not match `T`.
     #[track_caller]

@@ -1,4 +1,4 @@
-//! The calls that a stop leaves alone.
+//! `Context::cleanup`, whose calls still run after the session has been cancelled or has failed.
 
 use std::future::poll_fn;
 use std::panic::Location;
@@ -31,6 +31,11 @@ impl Context {
     ///
     /// It covers the calls that begin while `work` is polled, and not the other branches of a `join!`. Await it to its end: if
     /// `select!` or `try_join!` drops it, its remaining code cannot run, and the session lists it among its orphaned steps.
+    ///
+    /// After a stop, a fan-out may have 100,000 calls refused on its way to a cleanup. The role may wait between
+    /// refused calls 1,000 times, plus once for each call that was open at the stop. Past either limit the SDK drops
+    /// the role's future, once no cleanup is running. The compensations follow, also after a cleanup whose error the
+    /// role returns; that cleanup is listed.
     #[track_caller]
     pub fn cleanup<F: IntoFuture>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         let work = work.into_future();

@@ -1,4 +1,4 @@
-//! The calls that are built from `send` and `receive`.
+//! The calls of `Context` that combine `send` and `receive`, such as `ask`.
 
 use std::panic::Location;
 

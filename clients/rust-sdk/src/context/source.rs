@@ -1,4 +1,4 @@
-//! The items that `dispatch` hands out.
+//! The sources of the items that `Context::dispatch` sends to a pool's members.
 
 use std::iter::Fuse;
 

@@ -1,4 +1,4 @@
-//! How frames describe a call and its outcome.
+//! The parts of frames that describe a step's call and its outcome.
 
 use serde::{Deserialize, Serialize};
 

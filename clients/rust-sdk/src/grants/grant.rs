@@ -1,4 +1,5 @@
-//! The permission to run one attempt, and what the attempt has sent. Both outlast the connection, for the agent that reclaims them.
+//! The agent's permission to run one attempt of a step, with what the attempt has sent. Both survive a lost connection,
+//! so that the next agent can ask for them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

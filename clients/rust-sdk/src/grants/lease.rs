@@ -1,4 +1,4 @@
-//! The permission to begin attempts on one connection.
+//! The lease of one connection to an agent. The worker starts no step after it has expired.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

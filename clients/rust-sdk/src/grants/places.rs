@@ -1,4 +1,5 @@
-//! The bound of `max_steps`. A worker lends its places to its agents in turn, and each `run` frame uses one up.
+//! Enforces `max_steps`. A worker lends its step slots (*places*) to its agents in turn, and each `run` frame uses one
+//! up.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};

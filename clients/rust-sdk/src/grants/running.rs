@@ -1,4 +1,4 @@
-//! The code of an attempt, for as long as it runs.
+//! Tracks whether the code of a step's attempt is still running.
 
 use std::future::poll_fn;
 use std::pin::pin;

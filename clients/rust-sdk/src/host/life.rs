@@ -1,4 +1,4 @@
-//! The life of an instance: its role, then its compensations if the session stops.
+//! Runs a role's function, and then its compensations if the session is cancelled or fails.
 
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Has a nondeterministic role's checkpoint reach the agent before the effect that follows it, although checkpoints are throttled.
+//! Sends a nondeterministic role's checkpoint to the agent before the next side effect, even if no checkpoint is due.
 
 /// A nondeterministic role saves a larger state only when the agent asks, or for an effect.
 pub(crate) const SMALL_CHECKPOINT_BYTES: usize = 64 << 10;

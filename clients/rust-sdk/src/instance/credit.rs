@@ -1,4 +1,4 @@
-//! Backpressure on the frames that the agent does not answer.
+//! Flow control: makes a role wait if it sends messages and outputs faster than the agent takes them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

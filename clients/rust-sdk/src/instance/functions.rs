@@ -1,4 +1,4 @@
-//! The functions of steps that another process can find by name.
+//! The registry of step functions by name, with which another process can finish or compensate an interrupted step.
 
 use std::any::TypeId;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Reports a success that its role does not get, and compensates it if the agent asks for that.
+//! Reports a step that succeeded after its role had stopped waiting, and compensates it if the agent asks for that.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! What the SDK contributes so that a replay gives each recorded outcome to the request that produced it.
+//! Describes a role's calls to the agent, so that a replay of edited code gives each recorded outcome to the right
+//! call.
 
 pub(crate) mod backlog;
 pub(crate) mod decodings;

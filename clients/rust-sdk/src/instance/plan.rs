@@ -1,4 +1,4 @@
-//! What a role asks of a step, and the record of its failure.
+//! The options of one call of a step, and the stored form of its error.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The values of `uuid`, `random` and `now` that a role draws before its loop.
+//! Saves the values of `uuid`, `random` and `now` from before a role's loop, so that a restored role gets them again.
 //!
 //! A restored role runs that code again, and must get the same values. The loop's first round also precedes the first checkpoint if
 //! that is at the end of the loop. So those draws are remembered by call site, and a site that draws again later is in the loop.

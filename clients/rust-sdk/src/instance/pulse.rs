@@ -1,4 +1,4 @@
-//! The heartbeats of an attempt.
+//! Sends the heartbeats and the progress of a running step to the agent.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The stop of a role. It lasts: only the calls inside [`Context::cleanup`](crate::Context::cleanup) still run.
+//! Delivers a session's cancellation to a role. From then on, only the calls inside
+//! [`Context::cleanup`](crate::Context::cleanup) run.
 
 use std::collections::BTreeSet;
 

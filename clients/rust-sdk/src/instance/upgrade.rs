@@ -1,4 +1,5 @@
-//! Decides which rules a role follows. One whose journal has begun without the memo keeps the earlier rules until its next checkpoint.
+//! Decides which journal format a role follows. A journal from an earlier release keeps its rules until the next
+//! checkpoint.
 
 use super::{Instance, State};
 use crate::edition::{self, Rules};

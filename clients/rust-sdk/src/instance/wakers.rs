@@ -1,4 +1,4 @@
-//! The wakers of a role's future. They tell whether it also waits for something that the agent does not know.
+//! Detects a role that also waits for a future which the agent does not know, such as a timer of Tokio.
 //!
 //! The role is polled with one waker, and the SDK's calls register another. So any clone of the first belongs to a foreign future.
 

@@ -1,4 +1,4 @@
-//! Uses the program's own cluster. `rekindle embedded` starts it, shares it and restarts it.
+//! Connects to the embedded cluster of the program's directory, which `rekindle embedded` starts, shares and restarts.
 
 use std::path::PathBuf;
 use std::process::Stdio;

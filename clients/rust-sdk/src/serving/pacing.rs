@@ -1,4 +1,5 @@
-//! Numbers the renewals of a connection, and keeps them from queueing behind data in the socket's buffers or in those of a proxy.
+//! Numbers a connection's lease renewals, and keeps them from queueing behind data in the buffers of the socket or a
+//! proxy.
 
 use std::collections::VecDeque;
 use std::time::Duration;

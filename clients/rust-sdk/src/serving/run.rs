@@ -1,4 +1,4 @@
-//! A private run: a worker for one session. It keeps the cluster informed of itself, and the user of what the session waits for.
+//! Runs a worker for a single session. It tells the cluster that it is alive, and the user what the session waits for.
 
 use std::convert::Infallible;
 use std::future::pending;

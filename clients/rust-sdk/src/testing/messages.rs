@@ -1,4 +1,4 @@
-//! The frames of instance 0 between a test and the binary's search. `crates/local/src/search/messages.rs` explains them.
+//! The control frames between a test and the `rekindle` binary. `crates/local/src/search/messages.rs` explains them.
 
 use std::collections::BTreeMap;
 

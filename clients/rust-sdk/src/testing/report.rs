@@ -1,4 +1,4 @@
-//! What a test gets back.
+//! The report that a test gets about its session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

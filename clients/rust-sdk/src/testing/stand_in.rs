@@ -1,4 +1,4 @@
-//! The process of the `rekindle` binary that stands in for a cluster.
+//! Starts the `rekindle` binary, which simulates a cluster for a test.
 
 use std::process::Stdio;
 

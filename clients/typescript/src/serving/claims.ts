@@ -1,4 +1,4 @@
-/** Hands the worker's attempts to the agent of one connection, when that agent asks for them. */
+/** Reports the running and finished steps of a reconnected worker to the agent that asks for them. */
 
 import { NO_VALUE, type Payload } from "../codecs/envelope.js";
 import type { Host } from "../worker/host.js";

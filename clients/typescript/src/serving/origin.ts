@@ -1,4 +1,4 @@
-/** Names this process to its kernel, so that an agent on the same host can prove its death. */
+/** Identifies this process by its boot id and pid, so that an agent on the same host can prove that it has died. */
 
 import { readFileSync, readlinkSync } from "node:fs";
 

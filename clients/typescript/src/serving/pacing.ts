@@ -1,4 +1,4 @@
-/** Keeps renewals from queueing behind data, in the socket's buffers or in those of a proxy. */
+/** Keeps lease renewals from queueing behind data, in the socket's buffers or in those of a proxy. */
 
 import { steadyMs } from "../real-time.js";
 import { PREFIX_BYTES, frameHead } from "../worker/transport/connection.js";

@@ -20,6 +20,13 @@ declare module "../app.js" {
      * Runs the app's roles in this process until the result is closed. It reconnects without limit, and installs no signal
      * handler.
      *
+     * A thread renews the lease, so a busy event loop does not lose it. Without a connection, the signals of running
+     * steps abort shortly before the app's `takeover`. A protocol file is looked for beside the app's module, in the
+     * directory above, in `../src`, and in the working directory.
+     *
+     * The SDK leaves `console` alone, and reports problems as process warnings. A replay repeats a role's output unless
+     * the role checks `current()?.replaying`. An unhandled rejection in a role restarts only that role.
+     *
      * @throws ClientError if the cluster refuses the app or the token, or no agent accepts the worker within `timeout`.
      */
     serve(options?: ServeOptions): Promise<Serving>;

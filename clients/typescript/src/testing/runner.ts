@@ -1,4 +1,6 @@
-/** Has the binary search for a crash that changes a session's outcome, and reports what it finds. */
+/**
+ * Lets the `rekindle` binary try a crash at each point of a session, and reports the crashes that change its outcome.
+ */
 
 import type { Workflow } from "../app.js";
 import { decode } from "../codecs/plain.js";

@@ -1,4 +1,4 @@
-/** For a role's unhandled rejection, Node would end the process, and with it every other session. */
+/** Confines an unhandled rejection to its role. Node would end the process, and with it every other session. */
 
 import { traceback } from "../describe.js";
 import { CancelledError } from "../errors.js";

@@ -1,4 +1,4 @@
-//! Whether the cluster can work.
+//! The JSON form of the leader's verdict on whether the cluster can run sessions.
 
 use rekindle_proto::v1;
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! Plays the roles that a test names, in one run.
+//! Sends the messages of the roles that a test plays in place of other services, during one run.
 //!
 //! The cluster runs such a role as an external one, on the protocol as production compiles it. The role acts only when no role with code
 //! can move. Its choice depends only on the script and on its own journal, so it is the same in every run with a crash, and after a rollback.

@@ -1,4 +1,4 @@
-//! The pipe to the test's process.
+//! The pipe between the crash search and the test's process.
 
 use std::fmt::Display;
 use std::io::{self, Read, Write};

@@ -1,4 +1,4 @@
-//! What all runs of a test share.
+//! The settings that all runs of one test share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

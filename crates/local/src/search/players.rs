@@ -1,4 +1,5 @@
-//! The roles of a run through all their instances, and the frames that wait for their turns.
+//! Tracks the roles of one test run across their restarts, and holds their frames so that they are delivered in a fixed
+//! order.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The places of the first run at which later runs crash a role or cancel the session.
+//! Lists the points of a test's first run at which later runs crash a role or cancel the session.
 
 use super::faults::{Fault, Kind};
 use super::messages::{Crash, Selection};

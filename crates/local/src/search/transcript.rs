@@ -1,4 +1,4 @@
-//! What clients would see of one run.
+//! Collects what clients would see of one test run, such as its outputs and its result.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Explains why a session does not continue.
+//! Explains what the roles of a stuck test session are waiting for.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Connection slots.
+//! Limits the number of open connections to a server.
 //!
 //! A new connection is unauthenticated and may stay so, so idle connections alone could fill every slot. Only an
 //! authenticated connection is therefore sure to keep its slot.

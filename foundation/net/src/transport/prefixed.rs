@@ -1,4 +1,4 @@
-//! A connection whose first bytes have already been read.
+//! Wraps a connection whose first bytes have already been read, and returns those bytes again.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! The extensions as Linux has them.
+//! Implements the system calls of `extensions` on Linux.
 
 #![allow(clippy::missing_errors_doc, reason = "the errors are those of the system calls")]
 

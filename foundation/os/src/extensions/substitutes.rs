@@ -1,4 +1,4 @@
-//! The extensions on other systems. `linux.rs` describes each.
+//! Substitutes for Linux-only system calls on other systems. `linux.rs` describes each.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;

@@ -1,4 +1,11 @@
-"""The app of the attached workers. Its steps write the ledger that `checkers/attached.rs` audits."""
+"""The app of the attached workers. Its steps write the ledger that `checkers/attached.rs` audits.
+
+It has a `takeover` of 10 s. Its orders are deterministic, with either kind of commit, or nondeterministic. A charge
+runs in a thread, and has a lookup and a refund. A receipt is async, and has neither.
+
+A fault on a worker waits up to 2 s for a step, and strikes before or after its effect. It lasts up to 17.5 s, so it may
+end within the lease, before the takeover, or after it.
+"""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-//! A model of the roles whose times [`timekeeping`](super::timekeeping) checks.
+//! Model workers that sleep and read their clocks, for the checks of [`timekeeping`](super::timekeeping).
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! Verifies on the leader that the records which a command needs exist, before the command enters the log.
+//! Verifies on the leader that the offloaded sessions which a command needs can be read, before the command enters the
+//! log.
 //!
 //! A node cannot apply an entry without its records. So the leader first marks a record that no node has as lost, which pauses its session.
 

@@ -1,4 +1,5 @@
-//! The list of keys that each flush has changed, from which the leader brings a follower's history up to date.
+//! Lists the keys of the history that each write to disk has changed, so that the leader can send a follower only
+//! those.
 //!
 //! Invariant: the flushes that are listed up to an index cover every change from [`Marks::changes_after`] up to that index.
 

@@ -1,4 +1,4 @@
-//! Reads the [`Lookups`] for commands that this node proposes.
+//! Reads from the history store the facts ([`Lookups`]) that a command needs, before this node proposes the command.
 //!
 //! The state keeps each change of the index until no entry is in flight whose lookups could have missed it. This module tracks those
 //! entries, and passes the oldest one's position on with each new entry.

@@ -1,5 +1,8 @@
 //! Reads and deletes this node's records of offloaded sessions.
 //!
+//! A node whose copy differs from the digest fetches one from a peer. At its start, it first joins the cluster, so that
+//! it serves its own records meanwhile. The leader checks a record before it proposes an entry that needs it.
+//!
 //! Invariant: a record is deleted only if this node's durable snapshot is past the entry that wrote it, and does not refer to it. The state
 //! store also deletes replaced records that are newer than every snapshot, because a restart writes those again.
 

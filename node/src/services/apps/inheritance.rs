@@ -1,4 +1,5 @@
-//! Gives a restored cluster its own copy of each large value that it still reads from the directory of an earlier cluster.
+//! Gives a cluster that was restored from a backup its own copy of each blob that it still reads from the original
+//! cluster's directory.
 //!
 //! That cluster may be running, and deletes its values without regard to this one. `restore` writes the copies itself, so this finds work
 //! only if an earlier release has restored the cluster, or if the backup lacked the values.

@@ -1,4 +1,8 @@
 //! The leader's side of `--offload-after`: chooses the waiting sessions whose pasts move to disk, and reads those pasts for queries.
+//!
+//! Once the unfinished sessions take a quarter of their limit, the delay is at most a second. A session stays in memory
+//! if it has never run, or if a timer wakes it within the delay. The leader wakes sessions of 32 KiB or more only while
+//! those that it has woken, and that still run, take less than a sixth of that limit.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Errors of the stored sessions: they cannot be read, or leave no capacity for another.
+//! The errors that clients get if the history cannot be read, or if the node has no capacity for another session.
 
 use std::fmt::Display;
 

@@ -1,4 +1,4 @@
-//! Faults of single configurations. All are stable: only a crash can remove one.
+//! Detects the safety faults of one global state, such as a deadlock. All are stable: only a crash can remove one.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! Loops of machines.
+//! Finds the loop heads and the cycles of a role's state machine.
 
 use crate::components::components;
 use crate::local::Local;

@@ -1,4 +1,4 @@
-//! Infers the state in which a history begins when its first events are omitted.
+//! For `protocol plan`: infers the state in which a role's history begins if its first events are omitted.
 //!
 //! The input does not give the state, so this picks one that exactly that many events can reach, and from which the
 //! known events are possible. If several qualify, they all give the same result.

@@ -1,4 +1,4 @@
-//! Modules, imports, declared types and signatures, protocol headers.
+//! Parses modules, imports, declared types and signatures, and protocol headers.
 
 use super::refused::{DYNAMIC, INDEXED, INSTANTIATES, VALUES};
 use super::{ParseFailure, Parsed, Parser};

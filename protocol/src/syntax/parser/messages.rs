@@ -1,4 +1,4 @@
-//! Messages, payloads and the arguments of `do`.
+//! Parses messages, payloads and the arguments of `do`.
 
 use super::refused::{ARRAYS, REFINEMENTS};
 use super::{Parsed, Parser};

@@ -1,4 +1,4 @@
-//! Blocks and statements.
+//! Parses blocks and statements.
 
 use super::{MAX_NESTING, ParseFailure, Parsed, Parser};
 use crate::code::Code;

@@ -3,6 +3,9 @@
 //! Entry time counts only the time in which a node runs, as leases and restart budgets need. Applications see it with an offset, which the
 //! leader sets from the nodes' wall clocks.
 //!
+//! Entry time also drives request deduplication. Agents measure step timeouts and restart delays on their own monotonic
+//! clocks.
+//!
 //! Invariant: no command of an application has an earlier time than the one before it.
 
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What a fork remembers of its originals, and what a session keeps for its forks.
+//! What a forked session stores about the sessions that it was copied from, and what a session keeps for its forks.
 
 use std::collections::{BTreeMap, BTreeSet};
 

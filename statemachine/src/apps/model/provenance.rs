@@ -1,4 +1,4 @@
-//! What the cluster has recorded about the start of a session.
+//! Records where a session came from: its parent, its schedule, or the session or snapshot that it was copied from.
 //!
 //! The labels `parent`, `forked_from`, `schedule` and `restored_from` show the same facts, but users can set and change those too.
 

@@ -1,4 +1,4 @@
-//! An agent's records about a session.
+//! The records in which an agent reports a session's progress to the leader.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};

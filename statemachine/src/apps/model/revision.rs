@@ -72,7 +72,7 @@ pub struct Revision {
     pub spec: Arc<RevisionSpec>,
 }
 
-/// The keys are those of the manifest in `docs/reference/worker-protocol-2.md`.
+/// The keys are those of the manifest in `agent/wire/README.md`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::struct_excessive_bools, reason = "independent settings of the manifest")]
 pub struct RevisionSpec {

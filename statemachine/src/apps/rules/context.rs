@@ -1,4 +1,4 @@
-//! The access of a rule to the state.
+//! The context through which a rule reads and changes the state.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,5 @@
-//! Stores the grants of attached workers, and lists the attempts that were taken from them.
+//! Stores which attached worker runs which attempt of a step, and lists the attempts that another worker has taken
+//! over.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;

@@ -1,7 +1,10 @@
-//! Moves the pasts of waiting sessions to disk and back.
+//! Moves the journals of waiting sessions (their *pasts*) from memory to disk and back.
 //!
 //! An `Offload` entry writes the records. No entry of its own loads one: which sessions an entry needs whole follows from the state, so each
 //! node reads their records before it applies that entry. Signals, timers, cancellations and the results of children change only the head.
+//!
+//! The entry only names sessions, and every node derives the same record, so no journal travels through the log again.
+//! An entry that leaves a session waiting offloads it again.
 //!
 //! Invariant: offloading changes no reply, directive or session, apart from the estimate of memory.
 

@@ -1,4 +1,4 @@
-//! Assigns a session to its home agent, and delegates its seats to other agents.
+//! Assigns a session to its home agent and, with `spread`, its roles to other agents.
 
 pub(crate) mod bindings;
 pub(crate) mod relocation;

@@ -1,4 +1,4 @@
-//! Applies an agent's notes about the stop of a role.
+//! Records the progress of a role's cancellation, as its agent reports it.
 
 use rekindle_protocol::image::RoleId;
 

@@ -1,4 +1,5 @@
-//! Grants permits. Each limit has one token bucket and one queue for each of its keys that is in use.
+//! Lets steps run under an app's rate and concurrency limits. Each limit has one token bucket and one queue for each of
+//! its keys that is in use.
 //!
 //! An attempt starts some time after its grant: its session may have to be replayed, or its agent may be cut off. A grant therefore only
 //! reserves a token. The token is spent when the attempt is known to have started, or can no longer start.

@@ -1,4 +1,4 @@
-//! The values of a session on which the indexes depend.
+//! Extracts the fields of a session by which it is indexed, such as its revision and its phase.
 
 use std::borrow::Cow;
 

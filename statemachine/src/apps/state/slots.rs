@@ -1,4 +1,4 @@
-//! Which limit keeps a session in its queue, and which sessions fill that limit.
+//! Finds the concurrency limit that keeps a session in its queue, and the sessions that fill that limit.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! Fits a history store to a state whose log does not continue: one from a backup of level 5, or from a surviving node. That store may
-//! have records from after the state, or of sessions that the state has deleted.
+//! Reconciles the history store with a state that comes from a backup of level 5 or from a surviving node. That store
+//! may have records from after the state, or of sessions that the state has deleted.
 
 use std::collections::BTreeSet;
 

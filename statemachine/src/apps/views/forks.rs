@@ -1,4 +1,5 @@
-//! Makes the initial state of a fork: a copy of its original, cut to a line before which everything can be borrowed.
+//! Makes the initial state of a fork: a copy of its original, rolled back to a point before which it can reuse every
+//! outcome.
 //!
 //! The leader cuts the copy before it proposes the start. So a dry run is exact, and a fork never holds what lies past its line.
 

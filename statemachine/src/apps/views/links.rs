@@ -1,4 +1,4 @@
-//! What the holder of a link may do now.
+//! Computes which answers the URL of a `ctx.link` accepts now.
 
 use rekindle_protocol::image::{Direction, Edge};
 

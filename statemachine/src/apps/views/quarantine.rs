@@ -1,4 +1,4 @@
-//! The leader's wait for the attached workers of a lost agent.
+//! Delays the reassignment of a lost agent's sessions until the leases of its attached workers have expired.
 //!
 //! An agent renews its workers' leases only while it has its own, so they end at most one worker lease after the agent's. Until then the
 //! agent's attached sessions stay assigned to it, with their keys and permits. A new leader starts the wait again.

@@ -1,4 +1,4 @@
-//! The steps to which a session can still be taken back.
+//! Finds the steps to which a session can still be rewound, or from which it can be forked.
 
 use std::collections::BTreeSet;
 

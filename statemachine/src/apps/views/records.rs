@@ -1,4 +1,5 @@
-//! Which sessions the leader may offload, and which records a node may delete.
+//! Finds the waiting sessions that the leader may move to disk, and the obsolete records of such sessions that a node
+//! may delete.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! Which sessions a call of `app.run` takes over, and which it only names.
+//! Decides which abandoned sessions a call of `app.run` continues, and which it only names in a warning.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Where a session continues when one of its versions has no attached workers. Each service moves by itself.
+//! Chooses the version in which a session continues when its own has no attached workers. Each service moves by itself.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

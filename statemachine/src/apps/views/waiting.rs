@@ -1,4 +1,4 @@
-//! What an unfinished session waits for, for people.
+//! Describes what an unfinished session waits for, for display.
 
 use crate::apps::model::{Phase, SessionHead};
 use crate::apps::state::Apps;

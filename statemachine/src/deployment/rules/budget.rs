@@ -1,4 +1,4 @@
-//! The restart budget.
+//! Counts a session's failures against its `max_restarts`.
 //!
 //! It counts each failure that an agent reports and that opens a recovery. The loss of an agent does not count, because
 //! it is not the workers' fault and takes at least a lease each time. Neither does the loss of a keeper, the launch, or

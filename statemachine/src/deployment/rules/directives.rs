@@ -1,5 +1,8 @@
 //! Issues directives, and builds them from the session's state.
 //!
+//! Directives are effects of log entries and may be lost or duplicated. The state records which are outstanding, so a
+//! new leader resends them. Each is self-contained and idempotent.
+//!
 //! Invariant: `apply` never builds a directive, because each is as large as its session, and every agent gets one.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,21 @@
 //! Opens a recovery: determines the failed and the frozen roles, and the positions that are already known.
+//!
+//! The roles of a deployment file run on several agents, so the nodes collect their positions and compute the line:
+//!
+//! 1. **Failure.** The agent reports the role, incarnation, kind and position. Reports about older incarnations are
+//!    rejected. If an agent is replaced or its lease expires, all its roles fail.
+//! 2. **Positions.** Frozen roles perform no events, and their agents report their histories.
+//! 3. **Decision.** Every replica computes the line from the log. A further failure opens a new recovery, in which
+//!    unacknowledged restarts count as failed at their earlier line.
+//! 4. **Restore.** Agents start higher incarnations, reset channel counters and redeliver. The last acknowledgement
+//!    resumes the session.
+//!
+//! If the row names only the failed role and no recovery is open, steps 1 to 3 are one log entry.
+//!
+//! Receivers drop the rolled-back messages of older incarnations.
+//!
+//! A finished role stays finished when its host is lost, unless the line rolls it back. Under `durable` it counts as
+//! failed, because peers may need its disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 

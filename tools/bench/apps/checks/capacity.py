@@ -1,4 +1,8 @@
-"""What waiting and finished sessions cost, and how long a node then takes to catch up and to restart."""
+"""What waiting and finished sessions cost, and how long a node then takes to catch up and to restart.
+
+It adds waiting and then finished one-role sessions. A follower misses half of the finished ones, installs a snapshot
+and becomes the leader. Then another node is killed and restarted.
+"""
 
 import argparse
 import asyncio

@@ -1,4 +1,7 @@
-"""Measures how much one customer's backlog lengthens the waits of the others."""
+"""Measures how much one customer's backlog lengthens the waits of the others.
+
+10,000 queued orders must not double their median wait.
+"""
 
 import argparse
 import asyncio

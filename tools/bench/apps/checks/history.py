@@ -1,4 +1,7 @@
-"""A node with a large history beside one with none: memory, the rate of sessions, lookups, searches and restart."""
+"""A node with a large history beside one with none: memory, the rate of sessions, lookups, searches and restart.
+
+It generates its sessions offline, and compares the nodes in alternating slices.
+"""
 
 import argparse
 import asyncio

@@ -1,4 +1,7 @@
-"""What offloaded sessions cost beside sessions in memory: a node's memory, its restart, a catch-up, and a wake-up."""
+"""What offloaded sessions cost beside sessions in memory: a node's memory, its restart, a catch-up, and a wake-up.
+
+It copies one waiting session offline into two nodes, of which one has the copies offloaded.
+"""
 
 import argparse
 import asyncio

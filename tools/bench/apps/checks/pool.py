@@ -1,4 +1,7 @@
-"""A pool under random kills, with one poison item; then the same pool with one slow worker."""
+"""A pool under random kills, with one poison item; then the same pool with one slow worker.
+
+Memory and disk use in the last quarter may be at most 25% above those in the second, plus 32 and 256 MiB.
+"""
 
 import argparse
 import asyncio

@@ -1,4 +1,7 @@
-"""Full load with a short `keep`: the nodes' memory and disk use and the sessions' latency must stay level."""
+"""Full load with a short `keep`: the nodes' memory and disk use and the sessions' latency must stay level.
+
+In the last quarter, each may be at most 25% above its value in the second.
+"""
 
 import argparse
 import asyncio

@@ -21,7 +21,9 @@ from harness import processes
 
 ROOT = Path(__file__).resolve().parents[1]
 REPOSITORY = ROOT.parents[2]
-# README.md explains each of these.
+# These prevent Ray's usage reports, its search for its own address through a public resolver, and Temporal's version check.
+# Ray also asks cloud metadata addresses unless RAY_CLUSTER_FILE exists, even with usage reports off. The systems' own
+# modules turn off Ray's dashboard, the version check of Temporal's server, and the telemetry of DBOS.
 OFFLINE = {
     "RAY_USAGE_STATS_ENABLED": "0",
     "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",

@@ -1,4 +1,35 @@
-"""Compares the outside world with the promise. It uses no clock, and does not know the lines of the rollbacks."""
+"""Compares the outside world with the promise. It uses no clock, and does not know the lines of the rollbacks.
+
+The rules require:
+
+* `request`, `missing`, `undone`, `shared`: each receipt in the result is a live effect of exactly that request.
+* `surplus`, `uncompensated`: any other live effect is reported. A failed or cancelled session may keep the irreversible
+  effects of its last run.
+* `doubt`: that includes the effect of a call that never returned.
+* `cleanup`: and that of a `try` block whose cleanup a cancellation skipped. Entering `finally` is not enough: its step
+  must run.
+* `repeat`, `twice`, `key`: no equal effect twice unless a rewind names it, also in a pool, and one request for each
+  key.
+* `draw`: no UUID is a key again after its compensation, or in a fork.
+* `repaired`: an effect that the operator undid stays reported if it is claimed, and is not claimed after `undone=`.
+* `order`, `stale read`, `undo order`: effects and reads happen in the result's causal order, and dependents are undone
+  first.
+* `answer`, `callback`, `timer`, `signal`: a wait ends only by its own answer.
+* `vanished`, `deadline`: a delivered callback is in the result or is reported, and an equal question keeps its
+  deadline.
+* `publish`, `label`, `outputs`: the client sees the surviving run.
+* `supplied`: the result has the value of an accepted `--result`. The step does not run again, and its own effect is
+  neither compensated nor listed.
+* `hint`: a rewind that a hint advises passes no other effect.
+* `foreign`: a fork undoes nothing of its original.
+* `needless pause`, `needless report`: neither occurs for a step that succeeds after retries, or if idempotent steps are
+  all reversible, repeated in order, or chosen before a checkpoint. Those plans have a claim timeout of an hour.
+
+A report is an entry of `orphaned_steps`, and accounts for one effect. If a step's last attempt acts and then raises an
+exception that is no lost reply, the session's log must name that attempt as failed. The cluster cannot tell it from one
+that raised without acting, so `orphaned_steps` has neither. needs.py gives the reason for each case in which a report
+is never needless. Refused rewinds, forks and upgrades are counted, but their reasons are not judged.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-//! The instances whose processes have no connection, and the clock by which they are taken over.
+//! Tracks the role instances whose attached worker has lost its connection, and when another worker may take them over.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Remembers why roles were restarting when their sessions left for want of a worker.
+//! Remembers why a role was restarting when its session left the agent because no attached worker could run it.
 
 use std::collections::BTreeMap;
 

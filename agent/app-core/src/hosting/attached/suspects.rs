@@ -2,6 +2,10 @@
 //!
 //! A fraction of one death's suspects runs at a time. The innocent ones thus need a few turns, however many they are, and each further
 //! death narrows the search until the culprit runs alone.
+//!
+//! A role is a suspect once it was busy in two dying workers without progress in between. A death with only one
+//! suspected session is a failure of that session, and counts as four of its `max_restarts`. Deaths and timed-out steps
+//! are stored with the session. A death uses up no attempt of a compensation.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The account of one connection's places, and the queue of the instances that wait for them.
+//! Counts the free step slots (*places*) that one attached worker has lent to this agent, and queues the role instances
+//! that wait for one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The places of attached workers with `max_steps`. A worker has several agents, so it owns its places, and lends them on request.
+//! Enforces an attached worker's `max_steps`. The worker serves several agents, so it owns its step slots (*places*),
+//! and lends them to each agent on request.
 //!
 //! Invariants
 //! * each `run` frame uses up one place that its worker has lent;

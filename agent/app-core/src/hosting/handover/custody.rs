@@ -1,4 +1,5 @@
-//! The transcripts of the instances that one agent runs for a session of another agent.
+//! Keeps the frames of the roles that this agent runs for another agent's session, so that a replacement of that agent
+//! can replay them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -5,6 +5,15 @@
 //! been waiting meanwhile. An instance is replaced if the recovery line rolls it back, or if the session gives it an answer that differs
 //! from the one in its transcript.
 //!
+//! This costs no log entry per message. In return, a message between two other agents takes two hops, and survivors
+//! wait for the home's lease to end. These roles restart with the home although their own agent is alive:
+//!
+//! * any role of a session with voting copies, because the votes are in the home's memory;
+//! * a role whose running step holds a permit, because the leader frees the session's permits;
+//! * any role of a session that is paused, stopped or upgraded before it has a new home;
+//! * a role that restarted after a compensation whose record was lost, because the compensation runs again first;
+//! * a role whose transcript has exceeded its limit, or lacks the mark of its last durable checkpoint.
+//!
 //! Invariant: a frame of a transcript reaches the session only after the session has repeated every answer that precedes that frame.
 
 mod custody;

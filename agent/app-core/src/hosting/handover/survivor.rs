@@ -1,4 +1,4 @@
-//! A proxy between a session and an instance that ran under an earlier home agent.
+//! Reconnects a role that has kept running on another agent to its session, after the session's own agent was replaced.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! How much a process has been used, compared with its role's `restart_every` and `restart_above`.
+//! Tracks a worker process's age, sessions and memory, to replace it at its role's `restart_every` or `restart_above`.
 
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::ids::EntryTime;

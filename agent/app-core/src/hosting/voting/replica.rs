@@ -1,4 +1,4 @@
-//! One copy of a role, and its position in the transcript.
+//! One running copy of a replicated role, and how many of the agreed frames it has processed.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! A seat: the state of one copy that outlives its instances.
+//! The state of one copy of a replicated role that survives the copy's restarts, such as its recent faults and its
+//! backoff.
 
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::Restart;

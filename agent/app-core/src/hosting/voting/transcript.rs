@@ -1,4 +1,5 @@
-//! The frames that every copy receives and the frames on which a majority has agreed, in one order. A copy follows it at its own pace.
+//! The ordered log of a replicated role's frames: those that every copy receives, and those that a majority has sent.
+//! Each copy follows it at its own pace.
 
 use std::collections::VecDeque;
 

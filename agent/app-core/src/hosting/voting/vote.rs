@@ -1,4 +1,4 @@
-//! A frame of one copy, in the form in which it is compared with those of the others.
+//! A frame from one copy of a replicated role, in the form in which it is compared with the other copies' frames.
 
 use bytes::Bytes;
 use rekindle_statemachine::printable::excerpt;

@@ -1,5 +1,8 @@
 //! Decides what a call means that a role makes after a rollback: it repeats an earlier call and gets that outcome, it is new and may run,
 //! or it contradicts an effect that could not be undone. This module only decides, and changes nothing.
+//!
+//! If the values of two calls cannot be compared, an idempotent step runs again under its old key and is reported, and
+//! any other step pauses the session.
 
 use std::collections::BTreeMap;
 

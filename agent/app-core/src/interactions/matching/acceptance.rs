@@ -1,5 +1,9 @@
 //! Matches a replayed call with a recorded one whose changed arguments an operator has accepted, or that were already reported. From then
 //! on, both the old and the new arguments match the record.
+//!
+//! An accepted order cuts the journal where it differs, and compensates nothing. Equal requests then claim the
+//! leftovers in any order, so a call with an undeclared timestamp runs again. Timers keep their times, and an open wait
+//! starts its timeout again.
 
 use rekindle_statemachine::apps::rollback::signature::{Argument, Deviation, Signature};
 

@@ -1,5 +1,5 @@
 //! Gives each call of a replaying role the recorded outcome of the equal call in its journal, and detects a replay that makes other calls.
-//! Calls are compared by *signature*: their name and digests of their arguments. `docs/internals/matching.md` states the rules.
+//! Calls are compared by *signature*: their name and digests of their arguments. `matcher` states the rules.
 //!
 //! A request gets its key in the journal before it is queued, so the other modules never see the worker's count.
 //!

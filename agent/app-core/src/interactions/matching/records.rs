@@ -1,4 +1,8 @@
 //! The recorded calls that a replaying role has yet to repeat, indexed so that a long replay does not take quadratic time.
+//!
+//! A step that records no start is reported within 10 ms, and under `on_change="pause"` waits for that commit unless it
+//! is read-only. So with `"report"`, the loss of an agent in that time can lose the record, and a changed request then
+//! reuses its key unnoticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

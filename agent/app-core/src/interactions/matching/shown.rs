@@ -3,6 +3,12 @@
 //! An output is identified by its event, and a reply by its request. A published value has no event, and a restored role need not repeat
 //! it. So it is identified by the call that follows it, and of several values before one call only the last counts.
 //!
+//! Edited code may show another value, and later replays repeat that one. The order of a set differs between processes,
+//! so the digest of JSON ignores the order in objects and arrays, and adjacent outputs may change places. Labels,
+//! stream items and the values of a stopping session are not compared. A rollback or a resize releases a role from its
+//! earlier values. A checkpoint deletes the memos before it. Once a role has 1,024 memos, each kind of value shares 256
+//! more, in which newer values replace older ones.
+//!
 //! Invariant: a value stops a replay only if the same code has shown another one after the same events.
 
 use rekindle_protocol::mutants::Mutant;

@@ -1,4 +1,4 @@
-//! The values that an instance shows to clients, as [`super::shown`] needs them between two frames.
+//! Collects a running role's outputs, published values and replies, for the comparison in [`super::shown`].
 
 use rekindle_statemachine::apps::inbox::Note;
 use rekindle_statemachine::apps::payload::Payload;

@@ -2,6 +2,11 @@
 //! happens if the code branches on a clock.
 //!
 //! The role may still be on its way to the wait, so its first new action is held until it gets there, or has been blocked for a while.
+//!
+//! Under `on_change="pause"`, the replay stops once the role has been blocked for 2 s, or after three claim timeouts
+//! plus its time for slow work; otherwise the wait is listed as `changed`. Repeating the last recorded step counts as
+//! an effect even if that is read-only, because a polling loop would reach another verdict. Any other read is only
+//! listed.
 
 use std::collections::BTreeMap;
 

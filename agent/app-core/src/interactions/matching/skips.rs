@@ -1,5 +1,14 @@
 //! Tracks the waits at which a role's earlier run was still waiting, until its replay returns to them, and notes the first new call that
 //! the replay makes before that.
+//!
+//! A wait may be skipped if its timer is due or its timeout has expired, and so may the waits that were open when it
+//! began, because they may have been racing it. That excludes a wait whose signal arrived first, and one that has
+//! outlasted an earlier timer or timeout, such as that of a heartbeat or a polling loop. So may a wait that directly
+//! follows the checkpoint from which the role starts, and a timer after which the journal has another event, because it
+//! may have lost a race. Python announces a timeout of asyncio around a wait in a memo. `asyncio.sleep` opens no wait
+//! in the cluster, so a replay may skip it.
+//!
+//! A replay that returns to its wait with another local value looks right.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,9 @@
 //!
 //! The role may also be slow, as in a thread. So the replay stops early only if the role has made a call that the ledger lacks, and has
 //! had the time to repeat slow work. A heartbeat beside that work makes such calls.
+//!
+//! That time is twice the age of its checkpoint, at most ten minutes, plus two claim timeouts. Any replay gets a
+//! warning after six claim timeouts, and stops after ten minutes plus twice the age of its checkpoint.
 
 use rekindle_statemachine::ids::EntryTime;
 

@@ -2,6 +2,13 @@
 //! effect starts until the outcome is stored.
 //!
 //! An early outcome is a choice. Steps with effects and stream items wait for choices, and everything else follows them in the log.
+//!
+//! A read-only step starts without waiting. An idempotent one does wait: after the loss of the result that led to it,
+//! the replay might take another branch and leave its effect behind. Early results are reported after 10 ms or 64 steps
+//! at the latest.
+//!
+//! These outcomes are always durable first: failures, those of steps with a compensation, values in the blob store, and
+//! all outcomes of sessions that are stopping, spread, or have voting or nondeterministic roles.
 
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::journal::{StepOutcome, Verdict};

@@ -3,6 +3,9 @@
 //!
 //! The worker asks before it fires a timer, and fires it when the answer arrives. So a firing has the same place among the role's answers
 //! in every run. Only the SDK reads the text that names the timers.
+//!
+//! A replay skips a recorded timer that the code no longer sets. Another timer fires by the clock, and only if the
+//! replay is stuck without it.
 
 use rekindle_statemachine::apps::journal::{Elapsed, Event};
 use rekindle_statemachine::apps::limits;

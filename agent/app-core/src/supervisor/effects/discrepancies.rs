@@ -1,5 +1,18 @@
 //! Handles a *discrepancy*: after a rollback, a role does not repeat an effect that could not be undone, such as a mail that it has sent.
 //! The session pauses, or it continues and lists the effect for an operator.
+//!
+//! A role restarts if accepting a discrepancy compensates one of its steps. `on_orphan="report"` accepts at once, but
+//! still pauses if a step that is not idempotent is called again in the same place with other arguments, if a
+//! compensation could not be saved, or if the effect has handed out the URL of a callback that stays open.
+//!
+//! Suppose that a rollback has left a charge in place and reported it. If the role requests the same charge again, it
+//! gets the first receipt. This ends once the role is past the loop iteration that it had reached before the rollback.
+//! The report stays if a pause has shown the call, if another effect came in between, or if an earlier one was
+//! compensated.
+//!
+//! A session that fails or is cancelled accepts its discrepancies without a pause. If a rollback or a differing replay
+//! takes a role back before it has finished its cleanup, such as a `finally` block, the effects that stay are listed. A
+//! rollback after the cleanup makes it run again. Its new steps are then listed, but not its children.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,10 @@
 //! Passes two kinds of step on to [`compensation`] although no rollback has undone them: those of a failing or cancelled session that may
 //! have acted without reporting a success, and those that succeeded too late for their caller and that their worker could not compensate.
+//!
+//! Settling runs an idempotent step again, at most three times and for at most 30 s beyond its timeout. A run that is
+//! still going then is the last, and the step stays in doubt. A step that has only raised errors is never a pivot, and
+//! causes no pause: an equal call retries it under its key, and without one it is listed. The attempts that a step
+//! which is not idempotent has used before a rollback still count against its `retry`.
 
 use rekindle_statemachine::apps::journal::{Checkpoint, Event, Progress, Verdict};
 use rekindle_statemachine::apps::payload::Payload;

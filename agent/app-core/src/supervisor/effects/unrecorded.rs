@@ -2,6 +2,10 @@
 //!
 //! A session that continues runs them again. One that stops has to list them, so its roles first repeat their messages, up to their next
 //! requests. Every other answer on the way to such a step was durable.
+//!
+//! Only an idempotent step without a compensation starts so early, and only with `on_change="report"`. The roles get up
+//! to 10 s, and their steps are listed whether or not they had started. A termination or a rewind runs no code, and so
+//! misses such a step.
 
 use rekindle_statemachine::ids::EntryTime;
 

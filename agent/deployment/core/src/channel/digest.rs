@@ -1,4 +1,4 @@
-//! What was sent, in hashes: tells whether a repeated send carries the same payload as before, and where it differs.
+//! Hashes sent payloads, to tell whether a replayed send has the same payload as before, and where it differs.
 //!
 //! Invariant: nothing here holds a value of a payload, and what it says names places only; a payload may be a secret.
 

@@ -1,4 +1,4 @@
-//! Fencing: which messages of a sender are undone.
+//! Decides which of a sender's messages a rollback has undone, so that the receiver drops them.
 //!
 //! When a sender restarts, its receivers learn the *floor*: how many of its messages stand. A message of incarnation
 //! `i` with index `k` is undone if some floor of an incarnation above `i` lies below `k`. Every other message is

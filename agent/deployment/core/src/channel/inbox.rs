@@ -1,4 +1,5 @@
-//! The receiver's end of a channel: what has come, what the role has received, what is kept.
+//! The receiver's end of a channel: the messages that have arrived, those that the role has read, and those kept for
+//! replay.
 //!
 //! Invariants
 //! * messages `1..=held` have come, each once, and none of them is undone;

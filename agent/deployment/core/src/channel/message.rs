@@ -1,4 +1,4 @@
-//! Messages, and what agents say of them to each other.
+//! The messages between roles, and the acknowledgements that agents exchange for them.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The sender's end of a channel: what is sent and not yet held by the receiver's supervisor, and under retention `durable`
-//! also what is, down to the stable line: the receiver's disk may be lost.
+//! The sender's end of a channel: the messages that the receiver's agent has not acknowledged. Under retention
+//! `durable` it keeps all since the stable line, because the receiver's disk may be lost.
 //!
 //! Invariants
 //! * the queue holds messages `first..=sent`, and `first` is at most `acked + 1`: just that, unless they are kept;

@@ -1,4 +1,4 @@
-//! At which borders a role saves its state: at the same ones as all others, without asking them.
+//! Decides at which loop heads (*borders*) a role checkpoints. All roles choose the same ones without coordination.
 //!
 //! Borders are numbered: a role counts those that it passes, each message carries its sender's number, and a receiver that is
 //! behind takes it over first. So the number says of a border which one it is, also for roles that skip iterations (the

@@ -1,4 +1,4 @@
-//! Checkpoints of one role on their way into the cluster.
+//! Queues a role's checkpoints until the cluster has stored them.
 //!
 //! Invariants
 //! * they are asked to be stored in the order of their positions, each to be added to the events that the cluster knows through

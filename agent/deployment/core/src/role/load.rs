@@ -1,4 +1,4 @@
-//! How close a role is to a limit that only a rise of the stable line relieves.
+//! Measures how close a role is to the limits on data that is kept until the stable line advances.
 
 /// The used share of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

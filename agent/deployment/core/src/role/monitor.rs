@@ -1,4 +1,4 @@
-//! Checks a role's events against its machine.
+//! Checks a role's sends and receives against its state machine.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The outputs of a role's process: their numbers, which of them the cluster has, and which wait for the stable line.
+//! Numbers a worker's outputs, and tracks which the cluster has stored and which wait for the stable line.
 
 use std::collections::VecDeque;
 

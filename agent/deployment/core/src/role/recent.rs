@@ -1,4 +1,4 @@
-//! The newest events of a role, for whoever looks at it: also those that no failure can ask for any more.
+//! Keeps a role's newest events for display, including those that no recovery needs any more.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! Where a process of mode `replay` is in the events that stand.
+//! Tracks how many of its role's surviving events a restarted worker in mode `replay` has repeated.
 
 use rekindle_protocol::history::Base;
 use rekindle_protocol::image::{Direction, Edge, StateId};

@@ -1,5 +1,4 @@
-//! Steps of a role's process: what it does outside, at most once for a key. The cluster knows them; here is what the process has
-//! asked of it.
+//! Tracks a worker's pending requests about steps: side effects that the cluster lets run at most once for each key.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Inputs from the cluster: orders, answers to reports, and roles that move between agents.
+//! Handles a session's inputs from the cluster: directives, replies to reports, and roles that move between agents.
 
 use std::time::Instant;
 

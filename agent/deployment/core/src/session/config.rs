@@ -1,4 +1,4 @@
-//! What the agent and the cluster have told a session. Only an order changes it.
+//! A session's settings, from the agent and the cluster. Only a directive changes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;

@@ -1,4 +1,4 @@
-//! What a session asks its owner to do.
+//! The I/O that a session's pure core asks the agent to perform.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

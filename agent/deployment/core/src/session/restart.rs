@@ -1,4 +1,4 @@
-//! Builds a role as a restart order wants it.
+//! Builds a role's state from the directive that restarts it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Protocols and orders for tests, here and in `tests/it`.
+//! Protocols and directives for tests, here and in `tests/it`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What a session does because time passes.
+//! Handles a session's timeouts: backoffs, unreachable agents, long waits and stalled workers.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! How much of what a session asks to be kept is on disk, and what waits for that.
+//! Counts which of a session's changes have been synced to disk, and holds back the effects that depend on the others.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! What changes mean, in memory: the reference that disks are held against, and the disk of simulations.
+//! An in-memory store: the reference with which tests compare real disks, and the disk of simulations.
 
 use rekindle_protocol::image::Direction;
 

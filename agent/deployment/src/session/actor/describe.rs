@@ -1,4 +1,4 @@
-//! How the roles of a session are getting on, for whoever asks.
+//! Answers an operator's query about the progress of a session's roles.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,14 @@
-"""Codecs for further types: those that the app registers, and those of pandas, polars, numpy, SQLAlchemy and asyncpg."""
+"""Codecs for further types: those that the app registers, and those of pandas, polars, numpy, SQLAlchemy and asyncpg.
+
+Step results and checkpoints keep a pandas frame's dtypes, indexes and `attrs`, and scalars such as `Timestamp` and
+`NA`. In inputs, results and messages it is JSON with `columns`, `dtypes`, `data`, `index` and `column_index`, and cells
+of dtype `object` come back as JSON values. polars travels as Arrow IPC, and numpy's generators and `SeedSequence` as
+their state.
+
+An annotated frame also accepts a JSON list of rows or an object of columns. If a step changes a frame or draws from a
+generator that it was given, a replay repeats that. If it changes a library's object with a registered codec, the
+session pauses.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +39,12 @@ def register_codec(cls: type[T], encode: Callable[[T], Any], decode: Callable[[A
     """Lets values of a type be step results, checkpoints, inputs, results and messages.
 
     Call it at import, in workers and clients alike. A later call for the same type replaces the codec.
+
+    A pydantic model in an input or message decodes its own fields, so give such a field a validator.
+
+    If `encode` adds a random nonce, `about=` refuses the value, a rollback cannot tell whether two calls with it are
+    equal, the copies of a replicated role disagree about it, and a crash test finds another result or output each time.
+    Deterministic encryption, such as AES-SIV, has none of these limits.
 
     Args:
         cls: The type. The codec also serves its subclasses, if `decode` restores them.

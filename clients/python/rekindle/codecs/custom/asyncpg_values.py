@@ -1,4 +1,4 @@
-"""asyncpg returns a native subclass of `uuid.UUID`."""
+"""A codec for the subclass of `uuid.UUID` that asyncpg returns."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the watch for changes treats an object in editions 1 and 2. Journals store positions in these attributes.
+"""How a step's changes to an object were recorded in editions 1 and 2. Journals store positions in these attributes.
 
 It sees neither the slots of a plain class nor the private attributes of a model. It repeats a step's changes to the
 public attributes of an object with a connection all or not at all, and leaves the private ones alone, unless the object has only locks.

@@ -1,4 +1,5 @@
-"""The id that a role of a fork sees: that of the original while it replays the original's events, and then its own."""
+"""The session id that a role sees in a fork: the original's while it replays the original's events, and then its own.
+"""
 
 from __future__ import annotations
 

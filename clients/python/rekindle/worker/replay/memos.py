@@ -1,4 +1,4 @@
-"""Facts that the agent keeps for the role's later instances."""
+"""Memos: small values that a role stores through the agent, and that its later replays read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shows an attempt or a role's run to the user's tools: to hooks and, if it fails, to `logging`.
+"""Runs the user's `around_step` and `around_role` hooks, and logs the failure of a step's attempt or a role's run.
 
 Invariant: nothing that those tools do, raise or return reaches the role or the journal.
 """

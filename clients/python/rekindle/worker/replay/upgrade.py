@@ -1,4 +1,5 @@
-"""Decides which rules a role follows. One that release 0.8.0 or earlier has begun without the memo changes at its next checkpoint."""
+"""Decides which journal format a role follows. A journal from release 0.8.0 or earlier changes at its next checkpoint.
+"""
 
 from __future__ import annotations
 

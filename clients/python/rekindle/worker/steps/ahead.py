@@ -1,6 +1,15 @@
-"""Lets a role continue after a step without waiting for `result`, where the agent has said what that frame would be.
+"""Saves a round trip: lets a role continue after a step without the `result` frame, if the agent has said what it would
+be.
 
 The step must be the role's only request, so that no other answer can come first.
+
+Continuing before `result` needs a step of at most 2 ms, which bounds the time in which a stop can miss that step, and a
+role that has set no timer of asyncio. Concurrent steps, voting roles, spread sessions and hosted apps with secrets do
+not run ahead. The test kits use only forecasts. So do TypeScript and Rust, which queue their frames: with an early
+result, a crash in the role could lose `complete`.
+
+A read-only step keeps its `run`. That frame orders the step against a cancellation, takes its place under `max_steps`,
+and carries the grant with which a model call outlasts its connection.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a call of `ctx.step` asks for."""
+"""The function, the arguments and the options of one call of `ctx.step`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Undoes the steps of a session that is stopping."""
+"""Undoes the steps of a session that is stopping.
+
+If an `after` branch ends a round while a step with a compensation runs, a later success is compensated immediately.
+"""
 
 from __future__ import annotations
 

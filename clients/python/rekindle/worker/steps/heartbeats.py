@@ -1,4 +1,4 @@
-"""Sends the progress of an attempt to the agent, and notes when its code has last given a sign of life."""
+"""Sends a running step's progress to the agent, and notes the time of its last heartbeat."""
 
 from __future__ import annotations
 

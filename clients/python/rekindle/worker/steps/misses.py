@@ -1,4 +1,6 @@
-"""The facts about an attempt without a result. The agent concludes from them whether it has failed or is in doubt."""
+"""Describes a step's attempt that has ended without a result, so that the agent can tell a failure from an unknown
+outcome.
+"""
 
 from __future__ import annotations
 

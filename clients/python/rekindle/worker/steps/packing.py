@@ -1,6 +1,11 @@
 """Saves functions with their arguments, for another process to call.
 
 Stored values name `Packed` by this module's path, so it cannot move.
+
+A role that may roll back also records the call of a step with a compensation before it starts. Arguments and captured
+variables may be values that a step could return, functions, `ctx`, and `ctx.loaded` or globals with their direct
+members. The limit is 1 MiB for a compensation and 768 KiB, as a JSON string, for a call. Otherwise the role logs a
+warning, and a checkpoint that cannot encode a compensation raises `PayloadError`.
 """
 
 from __future__ import annotations

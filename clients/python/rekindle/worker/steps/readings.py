@@ -3,6 +3,25 @@
 The step's own declaration comes first, then the reading that is stored with its outcome, then that of the app.
 Without any, the step's result and arguments are the recorded ones, and a change in another value pauses the session.
 A pause restarts the role, so the live values that a replay would not rebuild are kept in checkpoints and memos.
+
+Without `compensate_with`, these changes do not pause the session:
+
+* A variable that the step has used too is assigned again, as for `lambda: cancel(seat)` in a loop. The compensation
+  gets the value that the step has used.
+* A variable gets the step's result, as in `booking = await ctx.step(..., compensate=lambda: cancel(booking))`.
+* A field changes that the compensation does not read, as for `lambda: cancel(order.id)`.
+
+A checkpoint copies the captured variables. If the role is restored from it, and its code can assign one of them after
+the step, the session pauses too.
+
+Live values last only as far as a restart rebuilds them:
+
+* After a restore, an object of the role's state is that in `ctx.restored`. Any other value is that at the checkpoint,
+  which logs a warning.
+* If a rollback or a branch of the runtime has removed the step, the compensation gets the recorded values.
+* A step in doubt that is settled without the role gets the values with which it was called.
+* If the role restarts after it has paused or begun to compensate, the values are those of that moment. If a replay
+  cannot rebuild them, they are stored up to 4 KiB.
 """
 
 from __future__ import annotations

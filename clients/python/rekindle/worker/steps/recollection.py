@@ -1,4 +1,6 @@
-"""Keeps in memory what the record of a compensation cannot hold, such as objects of plain classes. A replay does so again."""
+"""Keeps in memory the arguments of a compensation that cannot be stored, such as objects of plain classes. A replay
+rebuilds them.
+"""
 
 from __future__ import annotations
 

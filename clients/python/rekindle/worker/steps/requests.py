@@ -2,6 +2,14 @@
 
 Data counts by value, whatever the order of its keys or members. An object of the process counts by its name, and a
 connection or lock by its type. Any other value makes the request opaque. Journals store the result, so it must not change.
+
+A function counts by its name, and a lambda by its syntax. An object of the app's classes counts by its attributes,
+except those in `connection_state`. A global, or a direct member of a global or of `ctx.loaded`, counts by its name if
+it is a receiver or is not encodable. A library's client also counts by its `base_url`. `ctx`, `ctx.loaded` and the
+contents of globals that the function reads or captures do not count.
+
+If two calls differ only in the public, plain attributes of a library's client, the call still takes the earlier result.
+It is listed in `orphaned_steps`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,18 @@
-"""Signs the requests for steps, children and questions, so that the agent can match a replay with its records."""
+"""Digests the arguments of steps, children and questions, so that the agent can match a replay's calls with its
+records.
+
+Besides the arguments, a replay compares:
+
+* the private attributes of dataclasses, named tuples and pydantic models, and those set after construction. A
+  difference there is only listed, and does not pause;
+* a `Decimal`, a data frame and a type with a codec by value;
+* the receiver of a method and captured variables by value, unless they are global containers or models;
+* an object of a plain class that is global, comes from a global function with `functools.cache`, or holds a connection,
+  by the constant attributes named like its constructor's parameters, without those that it fills in later. A difference
+  in a parameter whose default is `None`, `False` or `""` is only listed;
+* the constants in a step's lambda, and the globals that it reads and to which its module assigns a literal or a
+  `Decimal`.
+"""
 
 from __future__ import annotations
 

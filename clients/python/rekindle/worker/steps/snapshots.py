@@ -2,6 +2,17 @@
 
 The code comes from the running process, so that a release can fix it. The values come from the description in the
 step's outcome. That is read piece by piece, because the function that it names may be gone.
+
+A recorded object lacks what is assigned after the step. It does get the step's own result, as in
+`order.receipt = await charge(order)`. The recorded reading has these exceptions:
+
+* A connection is the live one, and a global or constant that the compensation's body reads is the present one.
+* An object of a plain class is a copy as of the step's end, which a replay makes again with the present code. So is a
+  value above 64 KiB, if the compensation cannot be saved as a whole.
+* A mutable global that is passed is the object itself, in the process that ran the step.
+* A captured variable is the live one if it had no value yet, or was `None` and has since got the step's result.
+* An argument that only a later release makes the compensation take is recorded up to 1 KiB. If a checkpoint lacks it,
+  the session pauses.
 """
 
 from __future__ import annotations

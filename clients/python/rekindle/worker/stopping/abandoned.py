@@ -1,4 +1,6 @@
-"""The steps whose callers have stopped waiting, until they are claimed, compensated or left listed."""
+"""Tracks the steps whose callers were cancelled, until an equal call takes their result or they are compensated or
+reported.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Brings a session's stop to a role, as `asyncio.run` would on Ctrl-C."""
+"""Cancels a role's main task when its session is cancelled or fails, as `asyncio.run` would on Ctrl-C."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Treats a step as Django treats a request. Django keeps a connection for each thread, and checks it only then."""
+"""Closes Django's stale database connections around each step, as Django does around each request."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Delays the effects that a role's tasks request, until it is known that no failed task is about to crash the role.
+"""Delays the steps that a role's tasks request, until it is known that no failed task is about to crash the role.
 
 A task that raises skips its next calls, so a sibling's call may get the key of one of them. A replay in which the
 exception does not recur would give the sibling's outcome to the wrong call.

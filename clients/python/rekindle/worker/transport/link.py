@@ -1,4 +1,4 @@
-"""One instance's share of the connection: its frames, and the credit that limits them."""
+"""Sends the frames of one role instance over the shared connection, within its flow-control credit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Messages whose bodies arrive as descriptors of the senders' buffers."""
+"""Receives large messages through shared memory, as file descriptors of the senders' buffers."""
 
 from __future__ import annotations
 

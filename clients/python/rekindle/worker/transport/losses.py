@@ -1,4 +1,6 @@
-"""Finds the steps and children whose results a role has lost, although it has not abandoned their calls."""
+"""Finds the steps and children that succeeded but whose results no code has taken, as beside a failed branch of
+`gather`.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 Until the role writes to a page, the mapping shows the sender's memory. So a buffer goes back for reuse only when no
 object and no forked child can read it. Unwritten mappings are kept for the buffer's next body.
+
+The Python worker lends bodies of 256 KiB or more, and maps received arrays. It does not see a fork by native code that
+bypasses `os.register_at_fork`. If such a child reads an array after its parent has dropped it, set
+`REKINDLE_SHARED_MEMORY=0`.
 """
 
 from __future__ import annotations

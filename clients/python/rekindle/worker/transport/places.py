@@ -1,4 +1,4 @@
-"""The bound of `max_steps`. A worker lends its places to its agents, and each `run` frame uses one up.
+"""Enforces `max_steps`. A worker lends its step slots (places) to its agents, and each `run` frame uses one up.
 
 Everything runs on the roles' loop, except `Place.vacate` and `Place.occupy`.
 """

@@ -1,1 +1,6 @@
-"""What a step is given: digests for its signature, previews, and the watch for the changes that it makes."""
+"""Inspects a step's arguments: digests them for replays, previews them for the timeline, and detects the step's changes
+to them.
+
+The signature (`digests.py`) and the watch for changes (`mutations.py`) are separate passes: a replay signs each request
+but makes no attempt, and each attempt needs its own watch.
+"""

@@ -1,4 +1,6 @@
-"""What the code of a step can do to its objects. The watch sees that an object has changed, but not who has changed it."""
+"""Finds from a step's code which objects it can change. Comparing an object shows that it has changed, but not who
+changed it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the watch for changes reads and writes each type of object."""
+"""How each type of object is read and written when a step's changes to its arguments are detected and replayed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The forms of values without members, for `digests`. Each function takes many values of one class, and may keep that list."""
+"""Encodes scalar values for `digests`. Each function takes many values of one class, and may keep that list."""
 
 from __future__ import annotations
 

@@ -1,6 +1,10 @@
-"""The installed packages that a role's digests treat as the app's.
+"""Decides which installed packages count as the app's own code when a step's arguments are digested.
 
 Journals store those digests, so a role keeps the packages with which it has started. Releases up to 0.5 counted none.
+
+Rekindle looks into the objects of the app's own classes, whether it runs from a source tree, a wheel or a zip file. The
+app's modules are the packages that create the `App`, define a role, or decorate a function of their own with
+`@rekindle.step`; the other packages of their wheels; and every module outside `site-packages` and the standard library.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-//! Handles a retry around a timeout that waits for an attempt which may hang.
+//! Handles a role that retries a step which may hang: the retry waits for the first attempt or, with `hedge`, runs
+//! beside it.
 //!
 //! A hung call looks like a slow one, so it is never cut short. With [`Step::hedge`](crate::Step::hedge), a hedged attempt runs the same
 //! code concurrently, and the first success counts. The agent sees one attempt. Any other step gets a warning.

@@ -1,4 +1,4 @@
-//! The recorded requests that a replay has yet to repeat.
+//! Tracks which of the journal's calls a replaying role has yet to repeat.
 
 use crate::frames::{FromAgent, Recorded};
 use crate::instance::lineage::reaches;

@@ -1,4 +1,4 @@
-//! Tells one build of the app from another.
+//! Identifies the app's executable, so that a replay knows whether the code has changed.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -1,4 +1,4 @@
-//! Gives the places that a checkpoint refers to ids that survive comments and moved code.
+//! Identifies the source lines that a checkpoint refers to, in a way that survives added comments and moved code.
 
 use std::panic::Location;
 

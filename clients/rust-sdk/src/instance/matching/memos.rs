@@ -1,4 +1,5 @@
-//! Small facts that an instance leaves for the later instances of its role. They are no events, so a replay need not repeat them.
+//! *Memos*: small values that a role stores through the agent for its later replays. They are not journal events, so a
+//! replay need not repeat them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The steps whose callers have stopped waiting, until they are claimed, compensated or left listed.
+//! Tracks the steps whose futures were dropped, until an equal call takes their result or they are compensated or
+//! reported.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

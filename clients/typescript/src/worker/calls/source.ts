@@ -1,4 +1,4 @@
-/** The items that `dispatch` hands out. */
+/** The sources of the items that `ctx.dispatch` sends to a pool's members. */
 
 import { createHash } from "node:crypto";
 

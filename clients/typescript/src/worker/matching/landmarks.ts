@@ -1,4 +1,6 @@
-/** Gives the places that a checkpoint refers to ids that survive comments, moved code and a minifier. */
+/**
+ * Identifies the source lines that a checkpoint refers to, in a way that survives comments, moved code and a minifier.
+ */
 
 import { isCurrent } from "../../source/files.js";
 import { type Site, callSite, overlaps } from "../../source/sites.js";

@@ -1,5 +1,5 @@
 /**
- * Stops a restored role that repeats a call from before its loop.
+ * Stops a role that resumes from a checkpoint if it repeats a call from before its loop.
  *
  * A checkpoint holds the sites of the calls before the first checkpoint, and the call that followed it. A restored role may make
  * that call from one of those sites, as with a priming read, provided that it then continues behind it.

@@ -1,4 +1,7 @@
-/** What the code before a role's loop has got from the standard library's clocks and generators, which a restored role gets again. */
+/**
+ * Gives a role that resumes from a checkpoint the times and random values that it got from the standard library before
+ * its loop.
+ */
 
 import { overlaps } from "../../source/sites.js";
 import type { Landmarks } from "../matching/landmarks.js";

@@ -1,5 +1,5 @@
 /**
- * A compensation gets the arguments that its step was called with.
+ * Saves a step's arguments, so that its compensation gets the values that the step was called with.
  *
  * They follow the result in the step's outcome, so they reach every instance that compensates it, whatever its code.
  */

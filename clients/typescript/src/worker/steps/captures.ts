@@ -1,5 +1,6 @@
 /**
- * The role's data that a step's function can reach. A replay skips the function, so it must pass the same data, and misses a change.
+ * Finds the role's variables that a step's function captures, to compare them in a replay and to notice if the step
+ * changes them.
  *
  * Only the inspector can list the variables of a closure. It is slow, so it is asked as rarely as possible.
  */

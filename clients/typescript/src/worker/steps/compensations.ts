@@ -1,4 +1,4 @@
-/** Undoes the steps of a session that is stopping, and carries that duty through checkpoints. */
+/** Undoes the steps of a cancelled or failed session, and saves pending compensations in checkpoints. */
 
 import type { Payload } from "../../codecs/envelope.js";
 import type { Compensate } from "../../context.js";

@@ -1,4 +1,7 @@
-/** The facts about an attempt without a result. The agent concludes from them whether it has failed or is in doubt. */
+/**
+ * Describes a step's attempt that has ended without a result, so that the agent can tell a failure from an unknown
+ * outcome.
+ */
 
 import { OutcomeUnknown, TerminalError } from "../../errors.js";
 import type { Miss, Outcome } from "../transport/frames.js";

@@ -1,4 +1,4 @@
-/** The signatures of an instance's steps. */
+/** Computes the digests of arguments by which the agent matches a role's steps with their records in a replay. */
 
 import { digestOf, isRecord } from "../../codecs/digests.js";
 import type { StepOptions } from "../../context.js";

@@ -1,4 +1,4 @@
-/** The bound of `maxSteps`. A worker lends its places to its agents, and each `run` frame uses one up. */
+/** Enforces `maxSteps`. A worker lends its step slots (places) to its agents, and each `run` frame uses one up. */
 
 const STANDSTILL_MS = 60_000;
 const KEEP_MS = 30_000;

@@ -1,4 +1,4 @@
-//! Finds the reasons why erased values may still be in a blob store after the connected agents' stores were swept.
+//! Finds the reasons why `session erase` cannot confirm that the erased values have left every blob store.
 //!
 //! Three sources tell where values may be: the state's record of the stores that the cluster has used, the directories that tombstones
 //! name, and for a tombstone of 0.7.0, which names none, the contents of the connected stores.

@@ -1,4 +1,5 @@
-//! A delayed or queued session has not decoded its input, so no record shows a renamed field. Its trial gets the fields of its revision instead.
+//! Gives the trial of a delayed or queued session the input fields of its revision. Such a session has not decoded its
+//! input, so no record would show a renamed field.
 
 use std::collections::BTreeSet;
 

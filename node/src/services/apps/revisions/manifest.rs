@@ -31,7 +31,7 @@ const MAX_CLAIM_TIMEOUT_MS: u64 = 24 * 3_600_000;
 const MAX_TAKEOVER_MS: u64 = 24 * 3_600_000;
 const MAX_KEPT_CHECKPOINTS: u32 = 1_024;
 
-/// See `docs/reference/worker-protocol-2.md`.
+/// See `agent/wire/README.md`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Manifest {

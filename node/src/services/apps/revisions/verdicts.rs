@@ -1,4 +1,5 @@
-//! Decides whether and how a session can move to a revision. Checks, upgrades and rollouts all follow this verdict.
+//! Decides whether and how a session can move to another revision of its app. Checks, upgrades and rollouts all use
+//! this result.
 //!
 //! The session tries the revision's new patches first, then its protocol without them. If neither fits and passes its trial, its old
 //! code may still take it to the head of a loop. Either move has a warning, or is refused, if the change may concern messages that a checkpoint hides.

@@ -1,4 +1,4 @@
-//! Presents a link as a web callback, and turns its delivery into the external role's signal.
+//! Serves the URL of `ctx.link` as a web callback, and turns a posted answer into the external role's signal.
 
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;

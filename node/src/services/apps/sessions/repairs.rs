@@ -1,4 +1,4 @@
-//! Finds the calls that a repair corrects. From there on it takes the path of a rewind.
+//! Finds the calls that `session repair` corrects. The rest of a repair uses the code of a rewind.
 
 use std::collections::BTreeSet;
 

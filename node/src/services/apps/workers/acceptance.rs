@@ -1,4 +1,4 @@
-//! Prepares a stranded session for `resume --accept-changes`.
+//! Prepares `resume --accept-changes` for a session whose workers are gone, and whose replay differs on the new ones.
 //!
 //! Only what a pause has named can be accepted, and a trial stores nothing. So the session moves, and really replays up to that pause.
 

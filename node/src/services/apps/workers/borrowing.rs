@@ -1,4 +1,4 @@
-//! Completes a revision with the workflows that only other running workers of its app have.
+//! Adds to a worker's revision the workflows of its app that only other running workers serve.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Decides whether a worker that has connected to an agent may run what it claims.
+//! Checks that the token of an attached worker permits the app and the roles that it asks to run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

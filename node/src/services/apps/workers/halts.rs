@@ -1,4 +1,5 @@
-//! Marks a session as stranded if each of its roles has workers, but no combination of them has one protocol that it could follow.
+//! Marks a session as stranded if each of its roles has workers, but their versions have no protocol in common that it
+//! fits.
 
 use std::sync::Arc;
 use std::time::Duration;

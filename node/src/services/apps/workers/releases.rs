@@ -1,4 +1,4 @@
-//! Finds the services that have to release a protocol, and whether their workers already have it.
+//! Finds the services that must deploy a changed protocol, and whether their workers already have it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Pins sessions to calls of `app.run`, and releases them when a call ends.
+//! Reserves a session for the process that has started it with `app.run`, and releases it when that call ends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

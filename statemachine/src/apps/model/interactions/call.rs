@@ -1,4 +1,5 @@
-//! One interaction, as the ledger records it. Its stored layout is in the [`codec`](crate::codec).
+//! One step, timer, wait or child session, as the ledger records it. Its stored layout is in the
+//! [`codec`](crate::codec).
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What roles expect of signals and callbacks: a form for people, and the state of each web callback.
+//! The type and the web form of each signal or callback that a role expects, and the state of each web callback.
 //!
 //! A *web callback* stays open until its role has accepted a delivery. Each delivery is a request, and the reply is the role's verdict.
 

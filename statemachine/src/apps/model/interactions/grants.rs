@@ -1,4 +1,5 @@
-//! The attempts that attached workers hold. A grant outlives its connection and its agent, so that any agent can ask for its outcome.
+//! Records which attached worker may run which attempt of a step. Such a *grant* outlives its connection and its agent,
+//! so that any agent can ask for the outcome.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The ledger records each step, timer, wait and child session of a session's roles, and what a rollback does with those that lie after its
 //! recovery line. These are the *leftovers*: each is reused (*claimed*) by an equal call, compensated, or listed for an operator.
 //!
-//! The agent makes each [`Decision`], and both it and the state machine apply it. `docs/internals/effects.md` states the rules.
+//! The agent makes each [`Decision`], and both it and the state machine apply it. `docs/internals/recovery.md` states the rules.
 //!
 //! Invariants
 //! * an effect leaves the ledger only if it is claimed, compensated or reported, if an operator accounts for it, or in a fork;

@@ -1,4 +1,4 @@
-//! An operator's statements that listed steps are handled. From feature level 10 on.
+//! The records of `session resolve`, by which an operator marks orphaned steps as handled. From feature level 10 on.
 
 use crate::apps::model::{AffectedStep, Resolution, Rollbacks};
 

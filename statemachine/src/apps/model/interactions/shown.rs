@@ -1,4 +1,4 @@
-//! The earlier published values and labels to which a rollback returns.
+//! Keeps a role's earlier published values and labels, so that a rollback can restore them.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The digest that identifies the subject of a question.
+//! Digests the `about=` value of a question, by which an answer counts again for an equal question after a rollback.
 
 use std::mem::take;
 

@@ -1,4 +1,5 @@
-//! The start that follows a session if that finishes without having received a start-or-signal.
+//! Stores a start with a signal that has reached a running session, to start a new one if that finishes without reading
+//! the signal.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,11 @@
 //! The leader computes it before it proposes a revision, so `apply` does not depend on the analysis. A session whose protocol has no
 //! stored table, because of its sizes or the age of its revision, uses [`RecoveryTable::coarse`].
 //!
+//! A *coarse* row holds in every state, and has each role that the failed role's messages can reach. Rows are coarse
+//! for a protocol with parallel lanes, with more than 256 states in all roles together, with families, or with `crash`
+//! branches: a role that stays down first returns to the stable line, so even a deterministic one can roll back its
+//! receivers. A session with other family sizes derives its rows from the protocol at those sizes.
+//!
 //! Invariant: the recovery line for the failure of some roles moves only roles in the union of their rows, whichever checkpoints exist.
 
 use std::borrow::Cow;

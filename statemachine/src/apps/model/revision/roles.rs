@@ -12,7 +12,7 @@ use crate::cluster::workers::{ProcessLimits, Secret};
 use crate::encoding::bytes;
 use crate::reply::Refusal;
 
-/// The settings of a role, or of all members of a family. The keys are those of the manifest in `docs/reference/worker-protocol-2.md`.
+/// The settings of a role, or of all members of a family. The keys are those of the manifest in `agent/wire/README.md`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoleSettings {
     pub name: String,

@@ -1,4 +1,5 @@
-//! Keys, priorities and permits as sessions store them, and the deficits and remnants that outlive sessions.
+//! The stored data of flow control: a session's key, priority and permits, and the parts of them that outlive the
+//! session.
 
 use std::collections::BTreeSet;
 

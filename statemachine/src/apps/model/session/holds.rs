@@ -1,4 +1,4 @@
-//! Pauses that a session has because of an ancestor, and what its own pause or repair has suspended.
+//! Records that a session is paused because of an ancestor, and which descendants its own pause or repair has paused.
 //!
 //! It applies from feature level 12 on.
 

@@ -1,4 +1,4 @@
-//! Where a session is between its start and its end.
+//! The phases of a session between its start and its end.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A session whose past is on disk, in a *record* of every node's history store.
+//! A waiting session whose journals (its *past*) are on disk, in a *record* of every node's history store.
 //!
 //! The head keeps the few facts about the past that signals, timers, cancellations and listings need. It also keeps their changes to the
 //! past, which are applied when the record is loaded.

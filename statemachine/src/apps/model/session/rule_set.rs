@@ -1,4 +1,4 @@
-//! The rules of one assignment of a session, which its agent and the nodes both follow.
+//! The feature-dependent rules that hold while a session is on one agent. That agent and the nodes both follow them.
 //!
 //! They derive from the level at which the session was assigned. If the cluster's level rises meanwhile, they change only with the next
 //! assignment.

@@ -1,4 +1,4 @@
-//! Pauses the descendants of a session that a client pauses, and the children past the line of a repair.
+//! Pauses the descendants of a session that a client pauses, and the children that a repair may discard.
 //!
 //! A held session buffers signals like any paused one. Only heads change, so offloaded descendants stay on disk.
 //!

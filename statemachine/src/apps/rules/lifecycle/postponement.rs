@@ -1,4 +1,5 @@
-//! Moves everything that is pending when the clock is first set.
+//! Shifts all pending timers and timeouts when the cluster's clock is first set to real time, so that each keeps its
+//! remaining time.
 //!
 //! Until then the clock loses every outage, and the state does not tell whether a timer began before or after one. Each therefore keeps
 //! its remaining time. Schedules name real times, and do not move.

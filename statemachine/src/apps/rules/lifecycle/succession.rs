@@ -1,4 +1,5 @@
-//! A start-or-signal that reuses a finished id never gets lost in a return: it then counts as having come just after it.
+//! Starts the next session under an id if a start with a signal and `reuse="finished"` arrived just before the last one
+//! returned, so that the signal is not lost.
 //!
 //! The finished session moves to the id `ID@GENERATION`, so that clients can still read its outputs and replies. The oldest signal starts
 //! the next session and is not passed on again, so a workflow that ignores its signals runs once for each.

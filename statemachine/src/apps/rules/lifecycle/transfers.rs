@@ -1,4 +1,4 @@
-//! Moves sessions of a rollout to other revisions in one entry.
+//! Moves a batch of sessions to other revisions in one log entry, during a rollout.
 //!
 //! A move wakes a waiting session, so that the new code can request its waits. That is unnecessary if the trial has shown that it
 //! requests those that the session already has.

@@ -1,5 +1,5 @@
-//! Resumes a session whose operator has undone some of its leftovers, or has decided about the effects and answers of a repair
-//! or about the steps whose results no code has taken.
+//! Applies the decisions that an operator passes to `session resume`: which effects were undone by hand, which answers
+//! of a repair count, and which unused step results stay.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;

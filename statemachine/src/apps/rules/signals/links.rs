@@ -1,4 +1,4 @@
-//! Keeps a session's links in step with the questions of its external roles.
+//! Opens and closes the URLs of `ctx.link` as the questions to a session's external roles come and go.
 
 use rekindle_protocol::image::RoleId;
 

@@ -1,4 +1,5 @@
-//! Moves a fork's line before whatever it cannot borrow, unless that would repeat an effect which the request does not cover.
+//! Moves a fork's starting point back before any outcome that it cannot reuse from its original, unless that would
+//! repeat an effect which the request does not cover.
 
 use rekindle_protocol::image::RoleId;
 

@@ -1,4 +1,4 @@
-//! The sessions whose course decides what a fork can borrow: its original, and that session's originals and children.
+//! The sessions that decide which outcomes a fork can reuse: its original, and that session's originals and children.
 
 use std::collections::{BTreeMap, BTreeSet};
 

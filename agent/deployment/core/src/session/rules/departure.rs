@@ -1,4 +1,4 @@
-//! When a role that is to move asks the cluster to leave: at a position where it would resume if it failed.
+//! Decides when a role that is to move asks to leave its agent: at a position where it would resume after a failure.
 //!
 //! It does no event from then on, and continues here if no other agent can take it.
 

@@ -1,4 +1,4 @@
-//! Processes one line of a worker.
+//! Handles one JSON line from a worker.
 
 use std::time::Instant;
 

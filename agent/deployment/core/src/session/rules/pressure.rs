@@ -1,4 +1,5 @@
-//! Limits that only a rise of the stable line relieves: events, retained messages, steps and unreleased outputs.
+//! Enforces the limits on data that is kept until the stable line advances: events, messages, steps and unreleased
+//! outputs.
 //!
 //! A role that is blocked at such a limit cannot reach its next checkpoint, so checkpoints are requested long before. A role that
 //! reaches the limit all the same reports it, and the cluster pauses the session once no other role can raise the line.

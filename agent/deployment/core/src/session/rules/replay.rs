@@ -1,4 +1,4 @@
-//! The lines of a process that repeats its role's events.
+//! Checks the lines of a replaying worker against its role's recorded events.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! Reports of where a role stands.
+//! Reports a role's position in its protocol to the cluster.
 
 use std::time::Instant;
 

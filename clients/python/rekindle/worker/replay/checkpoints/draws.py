@@ -1,4 +1,4 @@
-"""The values of `ctx.uuid`, `ctx.random`, `ctx.now` and the standard library's sources, through a restore.
+"""Gives a role that resumes from a checkpoint the UUIDs, random numbers and times that it got before its loop.
 
 A restored role runs the code before its loop again, which must draw the values that it drew the first time. Every other
 draw must continue from the checkpoint. The statement that draws tells which of the two it is.

@@ -1,4 +1,4 @@
-"""A restored role's way back to its checkpoint."""
+"""Decides whether a line of a restored role runs before it is back at its checkpoint, even after an edit."""
 
 from __future__ import annotations
 

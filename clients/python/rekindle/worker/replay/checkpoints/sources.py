@@ -1,4 +1,4 @@
-"""The items that `ctx.dispatch` hands out."""
+"""The sources of the items that `ctx.dispatch` sends to a pool's members."""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 They derive from the session's seed, the role's place among its steps and waits, and a count, and so need no record. A rollback or
 a fork renews them together with those of `ctx.uuid`, whose values they leave as they are.
+
+The lasting memo `draws/since` marks the first batch of these draws, because the renewals in an older journal count only
+`ctx.uuid()`.
 """
 
 from __future__ import annotations

@@ -5,6 +5,10 @@ a record is *predicted*: it is the latest of the logical time, the deadlines of 
 
 Memos are limited. After many readings, the first run takes the prediction too, unless that is off by more than a tolerance, which
 grows with each record.
+
+The tolerance applies after 256 readings without a checkpoint. It begins at 1 ms, and doubles with every 32 further
+records. A voting role always gets the logical time, so that its copies agree. After a restore, the code above the loop
+gets up to 32 earlier readings for each of 64 lines.
 """
 
 from __future__ import annotations

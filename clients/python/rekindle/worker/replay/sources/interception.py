@@ -2,6 +2,9 @@
 
 The functions are changed in place, so it does not matter how they were imported. One that is written in C gets a subclass with
 another `__call__`. Its name, its owner and its code stay, so pickling and tools such as `time-machine` still work.
+
+That takes the write of one pointer with `ctypes`, which is checked on a probe when a worker starts. A library could not
+do it, because a hosted worker may have only the standard library.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Gives the present to an object that sessions share, such as a rate limiter.
+"""Gives the real time, and not the replayed one, to an object that sessions share, such as a rate limiter.
 
 A replay reads past times. A limiter that another session has used since would find that time runs backwards, and wait for the difference.
 """

@@ -3,6 +3,8 @@
 //!
 //! It applies from feature level 11 on.
 //!
+//! A resume that withdraws a URL asks for a second cut, back to that callback.
+//!
 //! Invariants
 //! * while a repair is open, no role receives a signal that has arrived after its cut, unless an operator has resumed the session since;
 //! * a repair stays open while a changed URL has no decision.

@@ -1,6 +1,17 @@
 //! Tracks the steps that are *in doubt*: they have not reported a success, but may have acted all the same, for example before a timeout.
 //!
 //! It applies from feature level 8 on.
+//!
+//! A later success, a lookup's answer or a terminal error ends the doubt. Otherwise, such a step
+//!
+//! * passes its key and its doubt on to an equal call of its role, also across a checkpoint;
+//! * is settled and compensated if its session fails or is cancelled, after the roles' cleanup and before the other
+//!   compensations;
+//! * is settled and compensated if a rollback passes it, unless it precedes a kept effect. Without a compensation it is
+//!   irreversible;
+//! * is listed when the session ends, unless it was compensated or is read-only;
+//! * is compensated at once, and gets a new key, if its code succeeds after all. It stays in doubt if a rollback has
+//!   just kept an effect that follows its failure.
 
 use rekindle_protocol::image::RoleId;
 

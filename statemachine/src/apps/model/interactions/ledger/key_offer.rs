@@ -1,4 +1,5 @@
-//! What a step in doubt offers to an equal call. [`offers`](super::offers) has the rules.
+//! The idempotency key that a step with an unknown outcome passes on to its retry. [`offers`](super::offers) has the
+//! rules.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,11 @@
 //! Passes the idempotency key of a step that has ended in doubt on to an equal call, with which its role retries it.
 //!
 //! The later call takes the step's [id](Call::id) and its doubt, so that one effect has one record. It applies from feature level 12 on.
+//!
+//! A step offers its key once it has no attempt left. A step with a lookup is looked up first. A step that is not
+//! idempotent, has no lookup and has not read its key makes no offer, and stays listed. If a crash hides whether it
+//! reads the key, it passes the key on and stays listed. If a call may or may not be equal, and the step reads its key
+//! or has a lookup, the session pauses.
 
 use std::collections::BTreeMap;
 

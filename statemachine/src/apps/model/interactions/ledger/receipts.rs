@@ -1,6 +1,9 @@
 //! Tracks the steps and child sessions that have succeeded after their callers stopped waiting, so that they are listed for an operator.
 //!
 //! It applies from feature level 9 on.
+//!
+//! A call that succeeds without a caller has `is_unreceived` in the ledger, until an equal call claims it or its
+//! compensation succeeds. A fork of a stopped session borrows such a step.
 
 use rekindle_protocol::image::RoleId;
 

@@ -1,5 +1,10 @@
 //! Decides which values of `ctx.uuid()` change after a rollback: those drawn after the recovery line, except any that a step may have
 //! passed to its provider without being compensated.
+//!
+//! The standard library's UUIDs and random numbers follow the same rule, but `ctx.random` always keeps its values.
+//! Claimed steps return in their earlier order, so concurrent tasks get the same UUIDs again. Tasks that wait for
+//! anything else, or that run in a pool's member, may swap them, which is a discrepancy: draw their UUIDs before they
+//! start.
 
 use std::collections::BTreeSet;
 

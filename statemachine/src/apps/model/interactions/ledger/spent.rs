@@ -1,5 +1,16 @@
 //! Lists for an operator the calls that may repeat a compensated step with the same UUID. A provider that deduplicates by that UUID would
 //! answer with the effect that was undone, such as a cancelled booking.
+//!
+//! Two kinds of reversible step may depend on a UUID that stays the same: one whose UUIDs from past the line are all
+//! shared with an uncompensated effect; and one that has only UUIDs from before the line, is idempotent or has a
+//! lookup, and does not read its idempotency key. A failure keeps either for an equal call. A rewind, an accepted
+//! discrepancy or a late success compensates it, and the session lists the repeated call as `compensated`: check that
+//! this call has taken effect. A fork lists an equal call of the second kind as `repeated`, because it may share the
+//! original's effect. Under `on_orphan="pause"`, the session pauses before it repeats a call of the first kind, unless
+//! an operator has caused the compensation.
+//!
+//! Rekindle assumes that a step which reads `rekindle.idempotency_key()` relies on it, and does not track other keys,
+//! such as an order number from the input.
 
 use rekindle_protocol::image::RoleId;
 

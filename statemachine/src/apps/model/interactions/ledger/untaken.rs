@@ -2,6 +2,9 @@
 //! step pauses before it completes, and an operator keeps the step or has it compensated.
 //!
 //! It applies from feature level 12 on.
+//!
+//! The ledger copies the outcome, so that a checkpoint does not delete it. Only an SDK's report counts: a success that
+//! the journal merely shows beside an abandoned call may have been used, and is only listed.
 
 use std::collections::BTreeMap;
 
