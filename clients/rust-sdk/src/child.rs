@@ -179,7 +179,11 @@ impl Requested {
 
     async fn result<T: Decode>(mut self) -> Result<T, Error> {
         self.is_awaited = true;
-        let (id, result) = outcome(&self.instance, self.end.as_mut().map(|(_, end)| end)).await?;
+        let ended = outcome(&self.instance, self.end.as_mut().map(|(_, end)| end)).await;
+        if let Some((request, _)) = self.end.as_ref().filter(|_| ended.is_err()) {
+            self.instance.state().untaken.note_failure(*request);
+        }
+        let (id, result) = ended?;
         decodings::decode(&self.instance, Source::Foreign(&id), &format!("the result of child session `{id}`"), &result)
     }
 }

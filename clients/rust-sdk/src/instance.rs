@@ -26,6 +26,7 @@ mod requests;
 pub(crate) mod shared;
 pub(crate) mod steps;
 pub(crate) mod stop;
+mod untaken;
 pub(crate) mod upgrade;
 mod uuids;
 mod wakers;
@@ -137,6 +138,7 @@ pub(crate) struct State {
     pub(crate) stop: Stop,
     /// See [`Instance::report_dropped`].
     pub(crate) dropped: Vec<Dropped>,
+    pub(crate) untaken: untaken::Untaken,
     /// A replay does not repeat a crash, so the calls that it has dropped are not abandoned.
     pub(crate) has_crashed: bool,
     /// The error of a compensation, with which the instance fails.
@@ -179,6 +181,7 @@ impl Instance {
             cancel_unreported: false,
             stop: Stop::default(),
             dropped: Vec::new(),
+            untaken: untaken::Untaken::default(),
             has_crashed: false,
             failure: None,
         };
@@ -308,6 +311,9 @@ impl Instance {
                 self.report_dropped(state);
                 if state.is_stopping() {
                     return Ok(());
+                }
+                if state.rules.settles_calls && !state.steps.is_pending() && !state.children.is_awaited() {
+                    state.untaken.report(&self.port);
                 }
                 let Some(order) = state.steps.take_unreceived() else { return Ok(()) };
                 let Some(compensation) = state.compensations.iter().rfind(|it| it.step.order == order) else {

@@ -83,7 +83,7 @@ pub trait Decode: Sized {
     /// Decodes a value.
     ///
     /// # Errors
-    /// [`ErrorKind::Payload`] if the payload does not match the type.
+    /// [`ErrorKind::Payload`] if the payload does not match the type, or if a `serde_json::Value` would round one of its integers.
     fn decode(payload: &Payload) -> Result<Self, Error>;
 
     /// The fields of the payload that the type ignores, and those that the payload lacks.
@@ -135,12 +135,18 @@ impl<T: DeserializeOwned> Decode for T {
             _ => return Err(invalid(&format_args!("the payload is {media_type}; decode it as a `Payload`"))),
         };
         // Tracking the path is slow, so only a failure is decoded again with it.
-        serde_json::from_slice(text).map_err(|error| {
+        let value = serde_json::from_slice(text).map_err(|error| {
             match serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(text)) {
                 Err(located) => invalid(&located),
                 Ok(_) => invalid(&error),
             }
-        })
+        })?;
+        match fields::rounded_integer::<T>(text) {
+            Some(digits) => Err(invalid(&format_args!(
+                "an integer with the digits {digits} does not fit in 64 bits, and would be rounded; send it as a string, or give it a field of the type `i128` or `u128`"
+            ))),
+            None => Ok(value),
+        }
     }
 }
 

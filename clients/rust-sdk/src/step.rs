@@ -45,6 +45,7 @@ pub struct Step<T> {
     refusal: Option<Error>,
     /// It has a [`StepDef`](crate::StepDef).
     is_declared: bool,
+    is_always_taken: bool,
     result: PhantomData<fn() -> T>,
 }
 
@@ -131,6 +132,7 @@ impl<T: Encode + Decode + 'static> Step<T> {
             compared,
             refusal: None,
             is_declared: false,
+            is_always_taken: false,
             result: PhantomData,
         }
     }
@@ -245,6 +247,14 @@ impl<T: Encode + Decode + 'static> Step<T> {
     pub fn hedge(mut self) -> Self {
         self.plan.options.hedge = true;
         self
+    }
+
+    /// Declares that the role takes the step's result even if a concurrent call then fails, as it does with `join!`.
+    ///
+    /// `try_join!` drops that result. So without this option, a session pauses before it completes if the step has a compensation.
+    /// An error that [`catch`](Self::catch) returns causes no pause.
+    pub fn always_taken(self) -> Self {
+        Step { is_always_taken: true, ..self }
     }
 
     /// The step changes nothing, like a query or a model call, so a rollback may drop it. Implies [`idempotent`](Self::idempotent).
@@ -369,7 +379,7 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Step { instance, mut plan, signature, compared, refusal, .. } = self;
+        let Step { instance, mut plan, signature, compared, refusal, is_always_taken, .. } = self;
         async move {
             if let Some(refusal) = refusal {
                 return Err(refusal);
@@ -385,6 +395,7 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
             }
             let what = format!("the result of step `{}`", plan.name);
             instance.admit("step", Some(&plan.name)).await?;
+            let may_be_lost = plan.options.undo.is_some() && !is_always_taken;
             let (id, answer) = {
                 let state = &mut *instance.enter("step")?;
                 plan.options.ledger =
@@ -398,8 +409,16 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
                 state.steps.begin(&mut state.requests, plan)
             };
             let mut awaited = Awaited { instance: &instance, id, answer };
-            let result = instance.answer(&mut awaited.answer).await??.result;
-            decodings::decode(&instance, Source::Step, &what, &result)
+            let success = instance.answer(&mut awaited.answer).await?.inspect_err(|error| {
+                if error.caught().is_none() {
+                    instance.state().untaken.note_failure(id);
+                }
+            })?;
+            if may_be_lost {
+                let state = &mut *instance.state();
+                state.untaken.note_success(state.requests.upcoming_number(), success.requested_key().to_owned());
+            }
+            decodings::decode(&instance, Source::Step, &what, &success.result)
         }
         .boxed()
     }

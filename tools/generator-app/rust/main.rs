@@ -123,7 +123,7 @@ impl<'a> Scope<'a> {
             step = step.timeout(TIMEOUT);
         }
         if op.compensate {
-            step = step.compensate(undo);
+            step = step.compensate(undo).always_taken();
         }
         if op.limited {
             step = step.limit_per_key("slot", &self.world.path.file_name().unwrap_or_default().to_string_lossy());

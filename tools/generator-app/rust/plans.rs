@@ -195,7 +195,8 @@ impl<'a> Task<'a> {
         let backoff = Duration::from_millis(action.backoff_ms);
         let mut step = step.retry(Retry::default().attempts(action.script.retries + 1).initial(backoff).factor(1.0));
         if action.reversible {
-            step = step.compensate(reverse);
+            // Each branch handles its own errors.
+            step = step.compensate(reverse).always_taken();
         }
         if matches!(action.script.trouble.as_str(), "hang" | "late") {
             step = step.timeout(TIMEOUT);

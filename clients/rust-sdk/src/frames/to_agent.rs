@@ -116,6 +116,10 @@ pub(crate) enum ToAgent {
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         interrupted: bool,
     },
+    Unreceived {
+        key: String,
+        untaken: bool,
+    },
     Rejoin {
         key: String,
         attempt: u32,

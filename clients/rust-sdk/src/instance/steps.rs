@@ -39,6 +39,12 @@ pub(crate) struct Success {
     step: Pending,
 }
 
+impl Success {
+    pub(crate) fn requested_key(&self) -> &str {
+        &self.step.requested_key
+    }
+}
+
 enum Caller {
     Waiting(oneshot::Sender<Result<Box<Success>, Error>>),
     Gone,

@@ -1,7 +1,7 @@
-//! Finds the fields in which a payload and a type disagree, although the payload decodes.
+//! Finds the fields and integers in which a payload and a type disagree, although the payload decodes.
 
 use std::any::type_name;
-use std::cell::RefCell;
+use std::cell::{LazyCell, RefCell};
 use std::collections::BTreeSet;
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
@@ -19,16 +19,33 @@ pub struct Mismatch {
     pub(crate) missing: BTreeSet<String>,
     /// Serde does not list the fields of a flattened struct, or of an enum with `tag` or `untagged`, so those were not compared.
     pub(crate) is_partial: bool,
+    /// The bits of the magnitudes of the floats that the type takes without asking for a float.
+    untyped_floats: BTreeSet<u64>,
 }
+
+/// An integer with fewer digits fits in 64 bits.
+const WIDE_DIGITS: usize = 19;
 
 /// Joins a variant and its field in a path.
 pub(crate) const IN_VARIANT: &str = "::";
 
 pub(crate) fn mismatch<T: DeserializeOwned>(json: &[u8]) -> Mismatch {
+    if json.contains(&b'{') { trace::<T>(json) } else { Mismatch::default() }
+}
+
+/// The digits of an integer that the type would get as a float with other digits, as a `Value` does beyond 64 bits.
+pub(crate) fn rounded_integer<T: DeserializeOwned>(json: &[u8]) -> Option<&str> {
+    let runs = json.split(|byte| !byte.is_ascii_digit()).filter(|digits| digits.len() >= WIDE_DIGITS);
+    let traced = LazyCell::new(|| trace::<T>(json));
+    let is_rounded =
+        |digits: &str, float: f64| float.to_string() != digits && traced.untyped_floats.contains(&float.to_bits());
+    let mut wide = runs.flat_map(str::from_utf8).filter(|digits| digits.parse::<i64>().is_err());
+    wide.find(|digits| digits.parse().is_ok_and(|float| is_rounded(digits, float)))
+}
+
+fn trace<T: DeserializeOwned>(json: &[u8]) -> Mismatch {
     let found = RefCell::default();
-    if json.contains(&b'{')
-        && let Ok(value) = serde_json::from_slice(json)
-    {
+    if let Ok(value) = serde_json::from_slice(json) {
         drop(T::deserialize(Tracer { value: &value, path: String::new(), found: &found }));
     }
     found.into_inner()
@@ -53,6 +70,10 @@ impl<'a> Tracer<'a> {
         }
         // Memos hold these paths, and release 0.5 gives a struct inside a variant's field the path of that variant.
         visitor.visit_map(self.entries(mark.is_empty()))
+    }
+
+    fn float(&self) -> Option<f64> {
+        self.value.as_f64().filter(|_| self.value.is_f64())
     }
 
     fn visit<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -81,7 +102,25 @@ impl<'a> Deserializer<'a> for Tracer<'a> {
     /// A type that asks for any value buffers it, and picks its fields later. A `Value` keeps them all.
     fn deserialize_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
         self.found.borrow_mut().is_partial |= self.value.is_object() && type_name::<V::Value>() != type_name::<Value>();
+        self.found.borrow_mut().untyped_floats.extend(self.float().map(|float| float.abs().to_bits()));
         self.visit(visitor)
+    }
+
+    fn deserialize_f32<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.visit(visitor)
+    }
+
+    fn deserialize_f64<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.visit(visitor)
+    }
+
+    /// The type itself reads such an integer exactly, so any other stands in for the rounded one.
+    fn deserialize_i128<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.float().is_some() { visitor.visit_u64(u64::MAX) } else { self.visit(visitor) }
+    }
+
+    fn deserialize_u128<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_i128(visitor)
     }
 
     /// A flattened struct is read as a map, but unlike a map it reads its keys as identifiers.
@@ -128,8 +167,7 @@ impl<'a> Deserializer<'a> for Tracer<'a> {
 
     serde::forward_to_deserialize_any! {
         <V: Visitor<'a>>
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct
-        identifier
+        bool i8 i16 i32 i64 u8 u16 u32 u64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct identifier
     }
 }
 
@@ -264,6 +302,23 @@ mod tests {
     #[expect(dead_code, reason = "only its decoding is traced")]
     enum Tagged {
         Loan(Terms),
+    }
+
+    #[test]
+    fn only_a_type_that_would_round_an_integer_refuses_it() {
+        fn decodes<T: DeserializeOwned>(json: &str) -> bool {
+            crate::Payload::from_json(json).decode::<T>().is_ok()
+        }
+        for wide in ["18446744073709551617", "[-9223372036854775809]", r#"{"id": 1208925819614629174706176}"#] {
+            assert!(!decodes::<Value>(wide), "{wide}");
+        }
+        assert!(!decodes::<(u128, Value)>("[18446744073709551617, 28446744073709551617]"));
+        assert!(decodes::<(u128, f64, Value)>(
+            r#"[18446744073709551617, 18446744073709551617, "18446744073709551617"]"#
+        ));
+        assert!(decodes::<Terms>(r#"{"id": 18446744073709551617}"#));
+        // JavaScript writes the float 1e20 with all its zeros.
+        assert!(decodes::<Value>("[18446744073709551615, 100000000000000000000, 1e300]"));
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod crashes;
 mod declarations;
 mod edits;
 mod hedging;
+mod joins;
 mod mocks;
 mod posts;
 mod protocols;

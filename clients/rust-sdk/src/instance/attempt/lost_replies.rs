@@ -41,6 +41,8 @@ fn is_lost(error: Cause<'_>) -> bool {
             .downcast_ref::<Status>()
             .is_some_and(|it| matches!(it.code(), Code::DeadlineExceeded | Code::Unavailable))
         || error.downcast_ref::<HttpError>().is_some_and(|it| it.connect_info().is_some())
+        // reqwest keeps the type of its timeout private, and the derived `Debug` prints the name of that type.
+        || (error.source().is_none() && format!("{error:?}") == "TimedOut")
 }
 
 fn is_unsent(error: Cause<'_>) -> bool {
@@ -54,10 +56,19 @@ mod tests {
     use super::*;
     use crate::error::{BoxError, boxed};
 
-    #[test]
-    fn only_timeouts_and_lost_connections_may_have_acted() {
+    /// The source of a `reqwest::Error` after its `timeout`.
+    #[derive(Debug, thiserror::Error)]
+    #[error("operation timed out")]
+    struct TimedOut;
+
+    #[tokio::test]
+    async fn only_timeouts_and_lost_connections_may_have_acted() {
+        let elapsed = tokio::time::timeout(std::time::Duration::ZERO, std::future::pending::<()>()).await;
         let io = |kind: ErrorKind| io::Error::from(kind);
-        let cases: [(BoxError, bool); 10] = [
+        let cases: [(BoxError, bool); 13] = [
+            (elapsed.expect_err("the future never ends").into(), true),
+            (boxed(anyhow::Error::new(TimedOut).context("error sending request")), true),
+            ("TimedOut".into(), false),
             (io(ErrorKind::ConnectionReset).into(), true),
             (io(ErrorKind::TimedOut).into(), true),
             (boxed(anyhow::Error::new(io(ErrorKind::BrokenPipe)).context("the charge failed")), true),
