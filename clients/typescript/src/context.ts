@@ -179,7 +179,7 @@ export interface Context extends Signals {
   readonly index: number;
   /** Whether a resize or upgrade added the role. It then starts at the head of the loop, without state. */
   readonly joined: boolean;
-  /** The session's priority, which `{ priority: ctx.priority }` passes on to a child. Throws `UsageError` below feature level 11. */
+  /** The session's priority, which `{ priority: ctx.priority }` passes on to a child. */
   readonly priority: number;
   /** Increases each time the role restarts. For diagnostics only: it differs on replay. */
   readonly incarnation: number;
@@ -222,7 +222,7 @@ export interface Context extends Signals {
    * Sends a question to an external role, and returns a secret URL through which that role can answer it. The page shows the
    * payload, and offers the labels that the protocol allows. Hand out the URL in a step, and then `receive` the answer.
    *
-   * @throws UsageError if the address of the HTTP API is not known, or the cluster is below feature level 10.
+   * @throws UsageError if the address of the HTTP API is not known.
    */
   link(to: string, label: string, payload?: unknown, options?: LinkOptions): Promise<string>;
 

@@ -10,6 +10,10 @@ import { Host } from "../src/worker/host.js";
 
 export type Frame = FromWorker & { payload: Payload };
 
+export const LEDGER: Start["ledger"] = { matching: {}, reference: 1, priority: 0 };
+
+export type StartFields = Partial<Omit<Start, "ledger">> & { ledger?: Partial<Start["ledger"]>; payload?: Payload };
+
 export function appOf(run: RoleFunction, options?: RoleOptions): App {
   return new App("test").role("a", run, options);
 }
@@ -27,14 +31,14 @@ export class Agent {
 
   /** Sends frames as one read would, and returns what the instance wrote until it blocked. */
   async send(...frames: (ToWorker & { payload?: Payload })[]): Promise<Frame[]> {
-    for (const frame of frames) this.#host.receive(frame.type === "stopping" ? 0n : 1n, frame, frame.payload ?? NO_VALUE);
+    for (const frame of frames) this.#host.receive(frame.type === "stopping" || frame.type === "undo" ? 0n : 1n, frame, frame.payload ?? NO_VALUE);
     await setImmediate();
     // Requests are held back until the end of the iteration in which the role made them.
     await setImmediate();
     return this.#frames.splice(0).filter(({ type }) => type !== "idle" || this.showsIdle);
   }
 
-  start(fields: Partial<Start> & { payload?: Payload } = {}): Promise<Frame[]> {
+  start({ ledger, ...fields }: StartFields = {}): Promise<Frame[]> {
     return this.send({
       type: "start",
       session: "s",
@@ -44,8 +48,15 @@ export class Agent {
       seed: "ab",
       now: 0,
       stable_keys: true,
+      ledger: { ...LEDGER, ...ledger },
       ...fields,
     });
+  }
+
+  /** Starts a role that follows the rules of an earlier release's journals. */
+  startInEdition(edition: number): Promise<Frame[]> {
+    process.env["_REKINDLE_JOURNAL_EDITION"] = String(edition);
+    return this.start().finally(() => delete process.env["_REKINDLE_JOURNAL_EDITION"]);
   }
 
   /** Runs a step and confirms its outcome. */
@@ -64,8 +75,9 @@ export function message(
   return { type: "message", request, from, label: "m", now: 0, payload: encode(value), ...flags };
 }
 
+/** Leaves out the memos, which are no events. */
 export function types(frames: readonly Frame[]): string[] {
-  return frames.map(({ type }) => type);
+  return frames.map(({ type }) => type).filter((type) => type !== "memo");
 }
 
 /** The one frame of a type. */

@@ -16,7 +16,7 @@ import { SocketThread } from "../src/serving/thread.js";
 import { Host } from "../src/worker/host.js";
 import { Answer } from "../src/worker/transport/answer.js";
 import { frameWriter } from "../src/worker/transport/connection.js";
-import { appOf } from "./agent.js";
+import { LEDGER, appOf } from "./agent.js";
 import { test } from "./limit.js";
 
 test("a connection ends by itself when its lease is not renewed", async () => {
@@ -42,7 +42,7 @@ test("a step does not start if the lease has ended since it was granted", async 
   const ended = new Answer<unknown>();
   const app = appOf((ctx) => ctx.step("charge", () => calls.push("charge"), { unknown }));
   const host = new Host(app, () => undefined, { isFenced: () => calls.length > 0, track: (ending) => ended.resolve(ending) });
-  host.receive(1n, { type: "start", session: "s", generation: 1, role: "a", incarnation: 1, seed: "", now: 0 }, NO_VALUE);
+  host.receive(1n, { type: "start", session: "s", generation: 1, role: "a", incarnation: 1, seed: "", now: 0, ledger: LEDGER }, NO_VALUE);
   host.receive(1n, { type: "run", request: 1, unknown: true }, NO_VALUE);
   await ended.promise;
   assert.deepEqual(calls, ["lookup"]);

@@ -5,8 +5,8 @@ import assert from "node:assert/strict";
 import { encode } from "../src/codecs/plain.js";
 import { operandsOf } from "../src/source/text.js";
 import { type RoleFunction, step } from "../src/index.js";
-import type { Signature, Start } from "../src/worker/transport/frames.js";
-import { Agent, type Frame, appOf, memosOf, only, resultOf } from "./agent.js";
+import type { Signature } from "../src/worker/transport/frames.js";
+import { Agent, type Frame, type StartFields, appOf, memosOf, only, resultOf } from "./agent.js";
 import { test } from "./limit.js";
 import { pay } from "./prices.js";
 
@@ -22,7 +22,7 @@ class Client {
 
 const redeem = step("redeem", (cart: { total: number }) => void (cart.total -= 300));
 
-async function afterStep(role: RoleFunction, start: Partial<Start> = MATCHING): Promise<Frame[]> {
+async function afterStep(role: RoleFunction, start: StartFields = MATCHING): Promise<Frame[]> {
   const agent = new Agent(appOf(role));
   await agent.start(start);
   return agent.step(1);
@@ -130,10 +130,10 @@ test("an arrow function signs the numbers of its own module, and a replay always
 test("a signal with an unknown field beside a default stops only a role whose code has changed", async () => {
   const parse = (offer: unknown): number => (offer as { rebate?: number }).rebate ?? 0;
   const app = appOf((ctx) => ctx.signal("offer", { parse: (offer) => ({ rebate: parse(offer) }) }));
-  const memos = memosOf(await new Agent(app).start({ signals: true, ledger: { matching: { build: 1 } } }));
+  const memos = memosOf(await new Agent(app).start({ ledger: { matching: { build: 1 } } }));
   const woken = async (build: number): Promise<Frame[]> => {
     const agent = new Agent(app);
-    await agent.start({ signals: true, ledger: { matching: { build, memos, recorded: {} } } });
+    await agent.start({ ledger: { matching: { build, memos, recorded: {} } } });
     return agent.send({ type: "signal", request: 1, number: 1, now: 0, payload: encode({ discount: 300 }) });
   };
   assert.deepEqual(resultOf(await woken(1)), { rebate: 0 });

@@ -8,14 +8,14 @@ import { Answer } from "../src/worker/transport/answer.js";
 import { Agent, appOf, only, types } from "./agent.js";
 import { test } from "./limit.js";
 
-const START = { signals: true, ledger: { extended: true } };
+const START = { ledger: {} };
 
 test("a step learns that its session is stopping, before its signal aborts", async () => {
   const resume = new Answer<void>();
   const agent = new Agent(
     appOf((ctx) => ctx.step("s", async ({ signal }) => [stepCancelled(), await resume.promise.then(stepCancelled), signal.aborted])),
   );
-  await agent.start(START);
+  await agent.startInEdition(2);
   await agent.send({ type: "run", request: 1 });
   await agent.send({ type: "stopping", instance: 1 });
   resume.resolve();

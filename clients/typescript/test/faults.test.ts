@@ -70,15 +70,21 @@ test("a retry waits for the attempt that timed out, and takes its success", asyn
   assert.equal(resultOf(await confirm(agent, await agent.send())), "booked");
 });
 
+/** Asks for the compensation of the late success among these frames, and waits for it. */
+async function undoLate(agent: Agent, frames: Frame[]): Promise<void> {
+  await until(agent, "undid", await agent.send({ type: "undo", id: only(frames, "late").id, after_ms: 0, execution: "" }));
+}
+
 test("a success after the step has timed out is compensated", async () => {
   calls.length = 0;
   const { agent, frames, finish } = await overrun({ compensate: (it) => calls.push(`undo ${it}`) }, 1);
   const output = only(await confirm(agent, await until(agent, "complete", frames)), "output");
   assert.equal(decode(output.payload), "StepTimeout");
   finish("booked");
-  const [warning, report] = (await agent.send()).filter((frame) => frame.type === "log") as (Frame & { type: "log" })[];
-  assert.match(warning?.text ?? "", /has succeeded$/);
-  assert.equal(report?.undone, "0/step/book/1");
+  const reported = await agent.send();
+  assert.match(only(reported, "log").text, /has succeeded$/);
+  assert.equal(only(reported, "late").key, "0/step/book/1");
+  await undoLate(agent, reported);
   assert.deepEqual(calls, ["undo booked"]);
 });
 
@@ -88,7 +94,7 @@ test("a success whose report crosses the end of its round is compensated", async
   const agent = new Agent(appOf((ctx) => ctx.step("book", () => "booked", { compensate })));
   await agent.start();
   assert.equal(only(await agent.send({ type: "run", request: 1 }), "complete").outcome, "ok");
-  only(await agent.send({ type: "abort", abandoned: true }), "aborted");
+  await undoLate(agent, await agent.send({ type: "abort", abandoned: true }));
   assert.deepEqual(calls, ["undo booked"]);
 });
 

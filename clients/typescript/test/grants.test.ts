@@ -14,7 +14,7 @@ import { Host } from "../src/worker/host.js";
 import { Answer } from "../src/worker/transport/answer.js";
 import { frameHead } from "../src/worker/transport/connection.js";
 import type { Write } from "../src/worker/transport/frames.js";
-import { appOf } from "./agent.js";
+import { LEDGER, appOf } from "./agent.js";
 import { test } from "./limit.js";
 
 class Connection {
@@ -38,7 +38,7 @@ class Connection {
   }
 
   grant(): this {
-    this.#claims.receive(1n, { type: "start", session: "s", generation: 1, role: "a", incarnation: 1, seed: "", now: 0 }, NO_VALUE);
+    this.#claims.receive(1n, { type: "start", session: "s", generation: 1, role: "a", incarnation: 1, seed: "", now: 0, ledger: LEDGER }, NO_VALUE);
     this.#claims.receive(1n, { type: "run", request: 1, grant: "g", takeover_ms: 600_000 }, NO_VALUE);
     return this;
   }

@@ -1,4 +1,4 @@
-/** The frames of feature level 7. The conformance suite covers what the agent does with them. */
+/** The frames that the ledger needs. The conformance suite covers what the agent does with them. */
 
 import assert from "node:assert/strict";
 
@@ -10,7 +10,7 @@ import { type RoleFunction, TerminalError, step } from "../src/index.js";
 import { Agent, appOf, only, types } from "./agent.js";
 import { test } from "./limit.js";
 
-const LEDGER = { ledger: {}, exposed: true, signals: true, undo: "describe" } as const;
+const LEDGER = { ledger: {}, exposed: true, undo: "describe" } as const;
 const THROTTLED = { deterministic: false, checkpointEvery: 1000 };
 
 const echo = step("echo", (value: unknown) => value);
@@ -56,15 +56,11 @@ test("a call lists the tokens that it contains or may hide", async () => {
   assert.equal((await callOf((ctx) => ctx.callback() && echo(1))).tokens, undefined);
 });
 
-test("the new keys are sent only to an agent with a ledger", async () => {
+test("the frames carry the keys of the ledger", async () => {
   const role: RoleFunction = (ctx) =>
     Promise.all([ctx.callback(), ctx.sleep(new Date(70)), ctx.step("read", () => 1, { readonly: true })]);
-  const keys = async (ledger: object | undefined): Promise<unknown[]> => {
-    const frames = await new Agent(appOf(role)).start({ ...LEDGER, ledger, now: 20 });
-    return [only(frames, "callback").key, only(frames, "sleep").at, only(frames, "step").call.readonly];
-  };
-  assert.deepEqual(await keys({}), ["0/callback/1", 70, true]);
-  assert.deepEqual(await keys(undefined), [undefined, undefined, undefined]);
+  const frames = await new Agent(appOf(role)).start({ ...LEDGER, now: 20 });
+  assert.deepEqual([only(frames, "callback").key, only(frames, "sleep").at, only(frames, "step").call.readonly], ["0/callback/1", 70, true]);
 });
 
 test("a read-only step cannot have a compensation", async () => {

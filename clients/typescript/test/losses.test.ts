@@ -63,7 +63,7 @@ async function untaken(order: string, run: (ctx: Context) => Promise<unknown>): 
 /** Answers the oldest open step of each name in turn, or the latest timer for `sleep`. */
 async function play(order: string, run: (ctx: Context) => Promise<unknown>, matching: Matching = {}): Promise<Frame[]> {
   const agent = new Agent(new App("test").role("a", run));
-  const frames: Frame[] = [...(await agent.start({ ledger: { extended: true, stops: true, unreceived: true, matching } }))];
+  const frames: Frame[] = [...(await agent.start({ ledger: { matching } }))];
   const answered = new Set<Frame>();
   for (const [at, name] of order.split(" ").entries()) {
     const call = name === "sleep"
@@ -197,9 +197,8 @@ test("equal calls stay apart in a pool, and after the role has come back to the 
 test("idempotencyKey works in a closure", async () => {
   const keys: (string | undefined)[] = [];
   const agent = new Agent(new App("test").role("a", (ctx) => ctx.step("pay", (attempt) => void keys.push(idempotencyKey(), attempt.idempotencyKey))));
-  const [call] = await agent.start();
-  assert.ok(call?.type === "step");
-  await agent.send({ type: "run", request: call.request });
+  await agent.start();
+  await agent.send({ type: "run", request: 1 });
   assert.ok(keys[1] !== undefined && keys[0] === keys[1]);
 });
 

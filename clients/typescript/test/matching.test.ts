@@ -14,7 +14,7 @@ const mail = step("mail", (to: string, body: string, extra: object) => [to, body
 const short = step("short", (a: string, b: string) => a + b, { varies: [1] });
 
 function start(app: App, matching: Matching = {}, input?: unknown): Promise<Frame[]> {
-  return new Agent(app).start({ ledger: { matching }, signals: true, payload: encode(input) });
+  return new Agent(app).start({ ledger: { matching }, payload: encode(input) });
 }
 
 function signatures(frames: readonly Frame[]): Signature[] {
@@ -93,11 +93,9 @@ test("a replay is not idle between the timers of a race", async () => {
   assert.deepEqual(types(frames).filter((type) => type === "step" || type === "idle"), ["step", "step", "idle"]);
 });
 
-test("children and questions are signed, but nothing is below feature level 8", async () => {
+test("children and questions are signed", async () => {
   const app = appOf((ctx) => Promise.all([ctx.call("child", 1), ctx.signal("go", { about: 1 }), charge(1), ctx.patched("p")]));
   assert.deepEqual(signatures(await start(app)).map((it) => it.arguments[0]?.[0]), ["input", "about", "order"]);
-  const released = await new Agent(app).start({ ledger: {}, signals: true });
-  assert.deepEqual([signatures(released), memosOf(released)], [[], {}]);
 });
 
 test("retries, their timers, the idempotency key and the compensation follow an assigned key", async () => {
@@ -107,7 +105,7 @@ test("retries, their timers, the idempotency key and the compensation follow an 
     await agent.start({ ledger: { matching: {} } });
     const { payload } = only(await agent.send({ type: "run", request: count, assigned }), "complete");
     await agent.send({ type: "result", request: count, outcome: "ok", order: 1, now: 0, payload });
-    return [String(payload.body), only(await agent.send({ type: "cancel" }), "step").key];
+    return [String(payload.body).split('"')[1], only(await agent.send({ type: "cancel" }), "step").key];
   };
   assert.deepEqual(await keyOf(1, "0/step/flaky/2"), await keyOf(2));
   const agent = new Agent(appOf((ctx) => ctx.step("s", () => assert.fail(), { retry: 2 })));
@@ -177,14 +175,14 @@ test("a receiver warns about an unknown field beside a default", async () => {
 test("a replay keeps the verdict on a signal", async () => {
   const run = async (parse?: Parser<unknown>, first?: Frame[]): Promise<Frame[]> => {
     const agent = new Agent(appOf((ctx) => ctx.signal("go", { parse }).catch(() => "caught")));
-    await agent.start({ signals: true, ledger: { matching: first ? { memos: memosOf(first), recorded: { answers: 1 } } : {} } });
+    await agent.start({ ledger: { matching: first ? { memos: memosOf(first), recorded: { answers: 1 } } : {} } });
     return agent.send({ type: "signal", request: 1, number: 1, now: 0, payload: encode(1) });
   };
   const strict = (): never => assert.fail("too small");
   assert.deepEqual(types(await run(strict, await run())), ["failed"]);
   // An operator who discards the signal turns the disputed memo of the pause into a stored one.
   const paused = await run(strict);
-  assert.deepEqual(types(paused), ["memo", "failed"]);
+  assert.deepEqual([types(paused), only(paused, "memo").disputed], [["failed"], true]);
   const discarded = await run(strict, paused);
   only(discarded, "listen");
   only(await run(undefined, [...paused, ...discarded]), "listen");
@@ -224,7 +222,7 @@ test("a replay takes its results from a forecast until a request differs", async
 
 function startCurrent(run: RoleFunction, matching: Matching = {}): Promise<Frame[]> {
   const memos = { "edition/3": "0", ...matching.memos };
-  return new Agent(new App("test").role("a", run)).start({ ledger: { matching: { ...matching, memos }, stops: true }, signals: true });
+  return new Agent(new App("test").role("a", run)).start({ ledger: { matching: { ...matching, memos } } });
 }
 
 test("a patch keeps an answer of false, unless it is asked each time", async () => {

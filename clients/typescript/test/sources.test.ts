@@ -42,7 +42,7 @@ class Session {
     if (restored !== undefined) await agent.send({ type: "restore", payload: restored.frame.payload });
     const recorded = this.#answers > 0 ? { answers: this.#answers - answers, peer: "", sends: 0, outputs: 0, keys: [] } : undefined;
     const matching = { memos: this.memos, recorded };
-    let frames = await agent.start({ now: this.began + answers, ledger: { ...ledger, matching } as Start["ledger"] });
+    let frames = await agent.start({ now: this.began + answers, ledger: { ...ledger, matching } });
     for (;;) {
       this.memos = { ...memosOf(frames), ...this.memos };
       for (const frame of frames) {
@@ -155,7 +155,7 @@ test("a rollback renews the draws past its line, and draws leave the values of c
 test("steps, secrets and nondeterministic roles get the real sources", async () => {
   const stepping = (): Promise<Frame[]> => {
     const agent = new Agent(appOf((ctx) => ctx.step("draw", () => randomUUID())));
-    return agent.start({ ledger: { matching: {} } as Start["ledger"] }).then(() => agent.step(1));
+    return agent.start({ ledger: { matching: {} } }).then(() => agent.step(1));
   };
   assert.notEqual(resultOf(await stepping()), resultOf(await stepping()));
   const secret = new Session(async () => randomBytes(16).toString("hex"));
@@ -175,7 +175,7 @@ test("a replay does not wait for the hour by which a shared limiter is ahead of 
   nextSlot = unixMs();
   const matching = { recorded: { answers: 1, peer: "", sends: 0, outputs: 0, keys: [] } };
   const hasPassed = new Promise<void>((resolve) => (passed = resolve));
-  await new Agent(appOf(run)).start({ now: nextSlot - HOUR_MS, ledger: { matching } as Start["ledger"] });
+  await new Agent(appOf(run)).start({ now: nextSlot - HOUR_MS, ledger: { matching } });
   await hasPassed;
 });
 

@@ -13,7 +13,7 @@ import { test } from "./limit.js";
 
 const DIRECTORY = mkdtempSync(join(tmpdir(), "rekindle-spelling-"));
 const SDK = join(__dirname, "../src");
-const LEVEL_8 = { ledger: { matching: {} }, signals: true };
+const MATCHING = { ledger: { matching: {} } };
 let builds = 0;
 
 process.on("exit", () => rmSync(DIRECTORY, { recursive: true }));
@@ -31,7 +31,7 @@ function build(body: string, head = "", options = "{}"): () => Agent {
 /** Fires each timer at the time of its round. */
 async function run(agent: Agent, checkpoint?: Frame): Promise<Frame[]> {
   if (checkpoint) await agent.send({ type: "restore", payload: checkpoint.payload });
-  const frames = await agent.start({ ...LEVEL_8, now: checkpoint ? 99 : 0 });
+  const frames = await agent.start({ ...MATCHING, now: checkpoint ? 99 : 0 });
   for (const frame of frames) {
     if (frame.type === "sleep") frames.push(...(await agent.send({ type: "fired", request: frame.request, now: parseInt(frame.key) + 1 })));
   }
@@ -65,7 +65,7 @@ for (const draw of ["ctx.uuid()", "draw()"]) {
         }`;
       let frames = await run(build(code)());
       for (const edited of [`// ctx.uuid()\n${code}`, `\n\n${code}`, minify(code, "abcdef"), minify(code, "fedcba"), code]) {
-        const at = types(frames).indexOf("checkpoint");
+        const at = frames.findIndex(({ type }) => type === "checkpoint");
         const expected = outputs(frames.slice(at));
         frames = await run(build(edited)(), frames[at]);
         assert.deepEqual(outputs(frames), expected, edited);
@@ -110,7 +110,7 @@ test("a recorded error has the right class in another build, or stops the replay
       const body = `return ctx.step("buy", () => { throw new ${one}(); }).catch((error) => [${two}, ${one}].map((it) => error instanceof it));`;
       const head = `class Base extends Error {} class ${one} extends Base {} class ${two} extends Base {}`;
       const agent = build(body, head, `{ errors: ${errors.replaceAll("ONE", one).replace("TWO", two)} }`)();
-      await agent.start(LEVEL_8);
+      await agent.start(MATCHING);
       payload ??= only(await agent.send({ type: "run", request: 1 }), "complete").payload;
       frames = await agent.send({ type: "result", request: 1, outcome: "error", order: 1, now: 0, payload });
     }

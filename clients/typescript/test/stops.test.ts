@@ -7,7 +7,7 @@ import { Answer } from "../src/worker/transport/answer.js";
 import { Agent, type Frame, memosOf, only, types } from "./agent.js";
 import { test } from "./limit.js";
 
-const LEDGER = { extended: true, stops: true, matching: {} };
+const LEDGER = { matching: {} };
 const STOP = { type: "stop", reason: "stopped" } as const;
 
 function appOf(run: RoleFunction, cancelGrace = 60_000): App {
@@ -16,8 +16,7 @@ function appOf(run: RoleFunction, cancelGrace = 60_000): App {
 
 async function started(run: RoleFunction, edition: 2 | 3 = 3, cancelGrace?: number): Promise<Agent> {
   const agent = new Agent(appOf(run, cancelGrace));
-  process.env["_REKINDLE_JOURNAL_EDITION"] = String(edition);
-  await agent.start({ signals: true, ledger: LEDGER }).finally(() => delete process.env["_REKINDLE_JOURNAL_EDITION"]);
+  await agent.startInEdition(edition);
   return agent;
 }
 
@@ -175,13 +174,6 @@ test("an app may keep its own field named `priority` on its context", async () =
   assert.equal(only(await agent.step(1), "done").error, undefined);
 });
 
-test("a retry around a race makes a new call, and does not wait for the hung one", async () => {
-  const pay = (ctx: Context): Promise<unknown> => ctx.step("pay", () => 7, { args: [1], idempotent: true });
-  const agent = await started((ctx) => Promise.race([pay(ctx), ctx.sleep(1)]).then(() => pay(ctx)));
-  const frames = await agent.send({ type: "fired", request: 2, now: 1 });
-  assert.deepEqual([types(frames), only(frames, "step").key], [["step"], "0/step/pay/2/1"]);
-});
-
 for (const [edition, graceMs] of [[2, undefined], [3, 60_000]] as const) {
   test(`in a journal of edition ${edition}, the loser of a race is abandoned when its role returns`, async () => {
     const agent = await started((ctx) => Promise.race([act(ctx, "book"), ctx.sleep(1)]), edition);
@@ -211,7 +203,7 @@ test("a wait beside one that has lost a race gets a warning with its line, and c
       for (;;) await Promise.race([ctx.sleep(1), ctx.signal("approve"), ctx.signal("approve")]);
     }, 2),
   );
-  assert.ok(!types(await agent.start({ signals: true, ledger: LEDGER })).includes("log"));
+  assert.ok(!types(await agent.start({ ledger: LEDGER })).includes("log"));
   const [warning] = (await agent.send({ type: "fired", request: 1, now: 1 })).filter((frame) => frame.type === "log");
   assert.match(JSON.stringify(warning), /stops\.test\.js:\d+:\d+: an older wait for the signal `approve`/);
 });

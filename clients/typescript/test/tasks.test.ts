@@ -21,7 +21,7 @@ test("a role that crashes requests nothing for the siblings of the task that thr
 
 test("a terminal error has no replay, so the sibling's step runs", async () => {
   const agent = new Agent(appOf(() => Promise.all([failing(new TerminalError()), charge("b")])));
-  assert.deepEqual(types(await agent.start()), ["step"]);
+  assert.deepEqual(types(await agent.start()), ["step", "abandon"]);
 });
 
 test("a concurrent role lets the agent compare its calls, in case it has survived a task's error", async () => {

@@ -50,9 +50,9 @@ test("abort resumes no code, and is confirmed when running steps have ended", as
   );
   await agent.start();
   await agent.send({ type: "run", request: 1 });
-  assert.deepEqual(await agent.send({ type: "abort" }), []);
+  assert.deepEqual(types(await agent.send({ type: "abort" })), ["straggling"]);
   finish();
-  assert.deepEqual(types(await agent.send()), ["aborted"]);
+  assert.deepEqual(types(await agent.send()), ["aborted", "straggling"]);
   assert.deepEqual(seen, ["signal"]);
 });
 
@@ -70,7 +70,7 @@ test("a failure is reported after the other running steps are recorded", async (
   assert.deepEqual(types(await agent.send({ type: "cancel" })), ["cancelled", "failed"]);
 });
 
-test("after cancel every branch finishes its cleanup, and cannot send", async () => {
+test("in a journal of edition 2, after cancel every branch finishes its cleanup, and cannot send", async () => {
   const branch = async (ctx: Context): Promise<void> => {
     await assert.rejects(ctx.sleep("1d"), CancelledError);
     await assert.rejects(ctx.send("b", "m"), CancelledError);
@@ -78,7 +78,7 @@ test("after cancel every branch finishes its cleanup, and cannot send", async ()
     await ctx.step("second", () => undefined);
   };
   const agent = new Agent(appOf((ctx) => Promise.all([ctx.receive("b"), branch(ctx)])));
-  await agent.start();
+  await agent.startInEdition(2);
   assert.deepEqual(types(await agent.send({ type: "cancel" })), ["cancelled", "step"]);
   assert.deepEqual(types(await agent.step(3)), ["step"]);
   assert.deepEqual(types(await agent.step(4)), ["done"]);

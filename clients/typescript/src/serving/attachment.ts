@@ -104,10 +104,9 @@ export class Attachment implements Owner {
     this.#claims.receive(id, header, { contentType, body: Buffer.from(buffer, byteOffset, length) });
   }
 
-  #accept({ connection, reserves }: Attached): void {
+  #accept({ connection }: Attached): void {
     const { places } = this.#host.environment;
-    if (places && reserves) this.#loan = new Loan(places, (header) => this.#write(0n, header));
-    else if (places) process.emitWarning("`maxSteps` has no effect on the steps of an older agent: upgrade the cluster", "RekindleWarning");
+    if (places) this.#loan = new Loan(places, (header) => this.#write(0n, header));
     this.attempts.connections.add(this.#host);
     this.accepted.resolve(connection);
   }

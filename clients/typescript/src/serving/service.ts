@@ -118,7 +118,7 @@ export class Service {
     this.#drains.add(drain);
   }
 
-  /** Empty for `App.serve`, and below feature level 8. */
+  /** Empty for `App.serve`. */
   get runRegistration(): string {
     return this.#isRun ? this.#registration : "";
   }

@@ -41,7 +41,7 @@ export interface Closed {
   message: string;
 }
 
-export type Attached = { type: "attached"; connection: string; lease_ms: number; parts?: boolean; reserves?: boolean };
+export type Attached = { type: "attached"; connection: string; lease_ms: number; parts?: boolean };
 type Renewed = { type: "renewed"; number: number };
 export type Received = [id: bigint, header: ToWorker | ClaimFrame | PlaceFrame | Attached | Closed, contentType?: string, body?: Uint8Array];
 

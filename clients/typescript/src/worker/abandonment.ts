@@ -67,8 +67,7 @@ export class Abandonment {
    * @param sparesCleanups Some cleanups still run.
    */
   end(isStopping: boolean, sparesCleanups: boolean): void {
-    const { waits, edition, gate, losses, start } = this.instance;
-    if (!edition.isSupported) return;
+    const { waits, gate, losses } = this.instance;
     const graceMs = this.#graceMs;
     // The journal does not show the role's own exception, so the agent would take the last success for the winner of a race.
     // Calls that ended one after another had no finished branch beside them, so the role has received their results.
@@ -77,7 +76,7 @@ export class Abandonment {
     const children = waits.children.abandon((child) => isLeft(child) && !(sparesCleanups && child.end.isProtected), graceMs, interrupted);
     const steps = [...this.steps.values()].filter(({ answer }) => !(sparesCleanups && answer.isProtected));
     const first = steps.reduce((least, { firstRequest }) => Math.min(least, firstRequest), children[0] ?? Infinity);
-    if (start.ledger?.unreceived && gate.cancellation === undefined) losses.reportOverlapping(first);
+    if (gate.cancellation === undefined) losses.reportOverlapping(first);
     for (const step of steps) {
       step.loseCaller(graceMs, interrupted);
       if (isStopping) step.noteStopping();

@@ -110,13 +110,13 @@ export class Instance implements Caller {
     this.link = new Link(id, start.session, host.write);
     this.outbox = new Outbox(this.link, onActivity);
     const role = this.app.roles.get(declaredName(start.role));
-    this.memos = new Memos(this.link, start.ledger?.matching, (problem) => this.#stopReplay(problem));
+    this.memos = new Memos(this.link, start.ledger.matching, (problem) => this.#stopReplay(problem));
     this.edition = new Edition(start, this.memos);
-    this.backlog = new Backlog(start.ledger?.matching?.recorded);
-    const code = `${start.ledger?.matching?.build ?? ""}/${this.environment.code ?? ""}`;
+    this.backlog = new Backlog(start.ledger.matching.recorded);
+    const code = `${start.ledger.matching.build ?? ""}/${this.environment.code ?? ""}`;
     this.patches = new Patches(this.memos, writesCurrentFormat() ? code : undefined);
-    this.setup = new Setup(this.memos, this.link, this.memos.isSupported && !role?.mayDiverge && !start.stopping);
-    this.decodings = new Decodings(this.memos, this.backlog, this.link, code, start.incarnation === 1 && start.ledger?.matching?.recorded === undefined);
+    this.setup = new Setup(this.memos, this.link, !role?.mayDiverge && !start.stopping);
+    this.decodings = new Decodings(this.memos, this.backlog, this.link, code, start.incarnation === 1 && start.ledger.matching.recorded === undefined);
     this.signatures = new Signatures(start, this.app.pausesOnChange, this.decodings, this.environment.state);
     this.lineage = new Lineage(start);
     this.progress = new Progress(start, this.backlog, new Uuids(start.ledger, this.link, this.lineage));
@@ -130,7 +130,7 @@ export class Instance implements Caller {
     this.cleanups = new Cleanups(this.link, this.gate, this.edition, () => this.#notify(), (error) => this.interrupt(error));
     this.waits = new Waits(this);
     const onStragglers = (requests: number[]): void => {
-      if (start.ledger?.extended) this.link.writeAlways({ type: "straggling", requests });
+      this.link.writeAlways({ type: "straggling", requests });
     };
     this.activity = new Activity(onActivity, () => this.#notify(), onStragglers);
     this.compensations = new Compensations(this.app.compensations);
@@ -139,7 +139,7 @@ export class Instance implements Caller {
 
   get sources(): Sources | undefined {
     const { start, progress, memos } = this;
-    if (this.context === undefined || this.gate.isClosed || !memos.isSupported || start.ledger?.nondeterministic) return undefined;
+    if (this.context === undefined || this.gate.isClosed || start.ledger.nondeterministic) return undefined;
     if (this.#sources !== undefined) return this.#sources;
     const clock = new Clock(progress, memos, this.environment.mock !== undefined || start.replica !== undefined);
     return (this.#sources = {
@@ -163,7 +163,7 @@ export class Instance implements Caller {
   /** Whether the agent may be waiting for `idle`, and the record shows that only frames resume the role. */
   get reportsIdleAtOnce(): boolean {
     if (!this.backlog.isMatching || !this.signatures.isUsed) return false;
-    return !this.start.ledger?.matching?.unsigned && this.start.replica === undefined && this.memos.get(RACED) === undefined;
+    return !this.start.ledger.matching.unsigned && this.start.replica === undefined && this.memos.get(RACED) === undefined;
   }
 
   describe(attempt?: Running): Current {
@@ -181,7 +181,7 @@ export class Instance implements Caller {
   run(input: Payload, checkpoint: Payload | undefined, adopted: Adopted[]): void {
     this.#seen = (checkpoint === undefined ? 1 : 2) + adopted.length;
     const { code } = this.environment;
-    if (this.memos.isSupported && code !== undefined) this.link.write({ type: "memo", key: "code", value: code });
+    if (code !== undefined) this.link.write({ type: "memo", key: "code", value: code });
     this.gate.beginTurn();
     scope
       .run({ instance: this }, () => this.#live(this.#callRole(input, checkpoint, adopted)))
@@ -324,7 +324,7 @@ export class Instance implements Caller {
     // A restart takes the calls of a crashed role up again.
     if (!hasCrashed && !this.#isCancelled) this.#abandonment.end(hasFailed || this.gate.cancellation !== undefined, false);
     for (const answer of this.#answers()) answer.abandon();
-    const returnsSignals = ending.status === "fulfilled" && this.start.ledger?.extended === true;
+    const returnsSignals = ending.status === "fulfilled";
     if (returnsSignals) this.waits.inbox.withdrawAll();
     if (hasCrashed) for (const request of this.link.holdback.withdraw()) this.#steps.delete(request);
     for (const step of this.#steps.values()) {
@@ -338,7 +338,7 @@ export class Instance implements Caller {
       await this.#until(() => !this.waits.inbox.hasRequests);
       this.waits.inbox.reportUnread();
     }
-    if (ending.status === "fulfilled" && this.start.ledger?.unreceived && this.gate.cancellation === undefined) this.losses.report();
+    if (ending.status === "fulfilled" && this.gate.cancellation === undefined) this.losses.report();
     if (ending.status === "fulfilled") return { result: ending.value };
     const error: unknown = ending.reason;
     if (this.#isStop(error)) return {};
@@ -394,7 +394,7 @@ export class Instance implements Caller {
     this.compensations.adopt(adopted.splice(0));
     this.checkpoints.followEdition();
     if (!hasRun && this.app.limits.size > 0) this.memos.putLasting(GUARDS_LIMITS, "");
-    const settle = this.start.ledger?.settle;
+    const settle = this.start.ledger.settle;
     const isFirstRun = this.start.incarnation === 1 && !hasRun;
     const neverStarts = this.start.stopping && isFirstRun;
     if ((neverStarts || this.start.undo === "only") && settle === undefined) return NO_VALUE;

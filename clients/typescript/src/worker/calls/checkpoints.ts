@@ -72,7 +72,7 @@ export class Checkpoints {
 
   /** Whether the role's checkpoints hold choices that it could not make again, which have to be stored before an effect. */
   get #holdsChoices(): boolean {
-    return this.role?.isNondeterministic === true && this.instance.start.ledger !== undefined;
+    return this.role?.isNondeterministic === true;
   }
 
   restore(checkpoint: Payload): void {
@@ -146,7 +146,7 @@ export class Checkpoints {
       );
     }
     if (this.#omission !== undefined) return;
-    if (this.instance.start.ledger?.unreceived) this.instance.losses.report();
+    this.instance.losses.report();
     if (maySave && this.#isDue) {
       this.#prepare(state, dispatching, this.#stops || undefined)();
       if (this.#stops) await waits.stop();

@@ -91,11 +91,8 @@ function request(
   instance.link.write({ type: "call", ...requests, ...child, signature }, payload);
 }
 
-function defaultPriority({ app, start, link }: Caller): number | undefined {
-  if (!app.inheritsPriority) return undefined;
-  const priority = start.ledger?.priority;
-  if (priority === undefined) link.warnOnce("`inheritPriority` has no effect below feature level 11; upgrade all nodes and agents");
-  return priority;
+function defaultPriority({ app, start }: Caller): number | undefined {
+  return app.inheritsPriority ? start.ledger.priority : undefined;
 }
 
 /** Returns the value in a `child` frame, or throws the reason why it has none. */

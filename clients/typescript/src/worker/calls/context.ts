@@ -67,9 +67,7 @@ export class RoleContext extends RoleSignals implements Context {
   }
 
   get priority(): number {
-    const priority = this.#instance.start.ledger?.priority;
-    if (priority === undefined) throw new UsageError("`ctx.priority` needs feature level 11\nhint: upgrade all nodes and agents");
-    return priority;
+    return this.#instance.start.ledger.priority;
   }
 
   /** Apps that are older than this property may keep a field of their own under its name. */
@@ -151,7 +149,6 @@ export class RoleContext extends RoleSignals implements Context {
 
   link(to: string, label: string, payload?: unknown, { schemas = {} }: LinkOptions = {}): Promise<string> {
     return this.#communicate("link", async (instance) => {
-      if (!instance.start.ledger?.links) throw new UsageError("`ctx.link` needs feature level 10\nhint: upgrade all nodes and agents");
       if (typeof to !== "string" || typeof label !== "string") {
         throw new UsageError('`ctx.link` needs a role and a label: write `ctx.link("role", "label", payload)`');
       }
@@ -237,8 +234,7 @@ export class RoleContext extends RoleSignals implements Context {
 
   #post(call: string, step: string, post: NonNullable<StepPlan["post"]>, args: unknown[]): Promise<void> {
     rejectInStep(call);
-    const { start, environment } = this.#instance;
-    if (!start.ledger?.posts) throw new UsageError(`\`ctx.${call}\` needs feature level 10\nhint: upgrade all nodes and agents`);
+    const { environment } = this.#instance;
     const texts = "name" in post ? [post.session, post.name, post.role ?? ""] : [post.session];
     if (texts.some((it) => typeof it !== "string")) throw new UsageError(`\`ctx.${call}\` takes strings as the id and the names`);
     const isMocked = environment.mock?.({ kind: "nested", step, values: () => args }) !== undefined;
@@ -353,8 +349,7 @@ export class RoleContext extends RoleSignals implements Context {
     if (typeof name !== "string" || !/^\P{C}+$/u.test(name) || Buffer.byteLength(name) > PATCH_NAME_BYTES) {
       throw new UsageError(`\`ctx.patched\` needs a name of 1 to ${PATCH_NAME_BYTES} printable bytes`);
     }
-    const { link, memos, patches, backlog, progress, edition } = this.#instance;
-    if (!memos.isSupported) link.warnOnce("`ctx.patched` is false below feature level 8; upgrade all nodes and agents");
+    const { patches, backlog, progress, edition } = this.#instance;
     return patches.isPatched(name, backlog.isOutstanding(progress.position.checkpointCalls), edition.rules.keepsPatchAnswers && !each);
   }
 

@@ -59,14 +59,11 @@ export class RoleSignals implements Signals {
 
   callback<T>({ parse, verify, schema, prompt, web: isWeb, ...rest }: CallbackOptions<T> = {}): Callback<T> {
     rejectInStep("callback");
-    const instance = supported(this.#instance, "callback");
-    const { progress, start } = instance;
+    const instance = this.#instance;
+    const { progress } = instance;
     const [misspelt] = Object.keys(rest);
     if (misspelt !== undefined) throw new UsageError(`\`ctx.callback\` has no option \`${misspelt}\``);
     const web = isWeb === true || verify !== undefined;
-    if (web && !start.ledger?.extended) {
-      throw new UsageError("a web callback needs feature level 7\nhint: upgrade all nodes and agents");
-    }
     const form = describeForm(schema, prompt);
     instance.checkpoints.precede(false);
     progress.noteCall();
@@ -80,7 +77,7 @@ export class RoleSignals implements Signals {
     const open = (): void => {
       state = "open";
       release = instance.checkpoints.hold();
-      if (start.ledger?.extended) instance.link.write({ type: "expect", name: token, callback: true, web, type_name: "", form });
+      instance.link.write({ type: "expect", name: token, callback: true, web, type_name: "", form });
       instance.waits.inbox.tokens.add(token);
     };
     const end = (next: typeof state, tellsAgent: boolean): void => {
@@ -96,7 +93,7 @@ export class RoleSignals implements Signals {
     const wait = async (options: WaitOptions & Partial<Timed> = {}): Promise<T> => {
       const wasReopened = memos.get(reopened) !== undefined;
       // In the journals of release 0.8.0 and earlier, a wait after a timeout has no event, because it returned at once.
-      if (state === "timed out" && (wasReopened || (memos.isSupported && backlog.hasPassedEvents))) {
+      if (state === "timed out" && (wasReopened || backlog.hasPassedEvents)) {
         memos.put(reopened, "");
         open();
       }
@@ -109,7 +106,7 @@ export class RoleSignals implements Signals {
       return received?.value as T;
     };
     open();
-    instance.link.write({ type: "callback", token, key: start.ledger && key, public_url: base });
+    instance.link.write({ type: "callback", token, key, public_url: base });
     const callback: Callback<T> = {
       get url() {
         return urlOf(address);
@@ -127,13 +124,13 @@ export class RoleSignals implements Signals {
 
   publish(value: unknown): Promise<void> {
     return perform(this.#instance, "publish", (instance) =>
-      supported(instance, "publish").outbox.emit({ type: "publish", resumed: instance.progress.hasResumed || undefined }, small(encode(value), "the published value")),
+      instance.outbox.emit({ type: "publish", resumed: instance.progress.hasResumed || undefined }, small(encode(value), "the published value")),
     );
   }
 
   label(key: string, value: string): void {
     rejectInStep("label");
-    const instance = supported(this.#instance, "label");
+    const instance = this.#instance;
     const label = { key: wellFormed(key), value: wellFormed(value) };
     if (Object.values(label).some((text) => Buffer.byteLength(text) > LABEL_BYTES)) {
       throw new UsageError(`the key and the value of a label have at most ${LABEL_BYTES} bytes each`);
@@ -144,7 +141,6 @@ export class RoleSignals implements Signals {
   /** The number and value of the next signal that parses. */
   #next<T>(call: string, name: string, options: Options<T> & CallbackOptions<T>): Promise<Accepted<T> | undefined> {
     return perform(this.#instance, call, async (instance) => {
-      supported(instance, call);
       if (typeof name !== "string" || !/^[^@\p{C}]\P{C}*$/u.test(name) || Buffer.byteLength(name) > NAME_BYTES) {
         throw new UsageError(`a signal's name has 1 to ${NAME_BYTES} printable bytes, and does not start with \`@\``);
       }
@@ -162,7 +158,7 @@ export class RoleSignals implements Signals {
         if (instance.cleanups.refusal !== undefined) throw instance.cleanups.refusal;
         const left = deadline === undefined ? undefined : Math.max(0, deadline - instance.progress.nowMs);
         instance.checkpoints.precede(false);
-        const saved = (state !== undefined && instance.start.ledger && instance.checkpoints.isCurrent) || undefined;
+        const saved = (state !== undefined && instance.checkpoints.isCurrent) || undefined;
         const signed = instance.edition.rules.signsWaits ? instance.signatures.ofWait(signature, left) : signature;
         const listen = { name, callback: call === "callback", timeout_ms: left, saved, signature: signed };
         const received = await instance.waits.inbox.wait(listen, about, signal);
@@ -205,15 +201,10 @@ export class RoleSignals implements Signals {
   }
 
   #expect(name: string, form: string): void {
-    if (!this.#instance.start.ledger?.extended || this.#forms.get(name) === form) return;
+    if (this.#forms.get(name) === form) return;
     this.#forms.set(name, form);
     this.#instance.link.write({ type: "expect", name, callback: false, web: false, type_name: "", form });
   }
-}
-
-function supported(instance: Caller, call: string): Caller {
-  if (instance.start.signals) return instance;
-  throw new UsageError(`\`ctx.${call}\` needs feature level 6\nhint: upgrade all nodes and agents`);
 }
 
 function small(payload: Payload, what: string): Payload {

@@ -61,7 +61,7 @@ export class Decodings {
 
   /** @param hasRun The journal shows that the role has got past its input. */
   input<T>(what: string, payload: Payload, parser: Parser<T> | undefined, hasRun: boolean): T {
-    if (parser === undefined || !this.memos.isSupported) return plain.decode(payload, parser);
+    if (parser === undefined) return plain.decode(payload, parser);
     const key = `decoded/input/${shortDigest(payload.body)}`;
     const value = this.#decode({ key, what, payload, parser }, this.memos.get(key) ?? (hasRun ? "" : undefined));
     this.memos.putLasting(key, summarise(value));
@@ -74,7 +74,6 @@ export class Decodings {
    * @param unheard The number of the signal, if its sender would not learn of a rejection.
    */
   answer<T>(id: string, what: string, payload: Payload, parser: Parser<T> | undefined, isSignal = false, unheard?: number): T {
-    if (!this.memos.isSupported) return plain.decode(payload, parser);
     const key = `decoded/${shortDigest(`${id} ${shortDigest(payload.body)}`)}`;
     const first = this.backlog.isReplayed ? this.memos.get(key) : undefined;
     if (first === REJECTED) {

@@ -19,18 +19,13 @@ export class Edition {
     return this.#rules;
   }
 
-  /** Whether the agent supports the current rules, and accepts their frames. */
-  get isSupported(): boolean {
-    return this.start.ledger?.stops === true;
-  }
-
   /**
    * Is called when the role starts, and at each call of `ctx.checkpoint`.
    *
    * @param mayChange Whether the role has repeated its record, is not stopped, and awaits no timer or child.
    */
   follow(checkpointCalls: number, mayChange: () => boolean): void {
-    if (this.#rules === CURRENT || !this.isSupported) return;
+    if (this.#rules === CURRENT) return;
     const changes = this.memos.get(MEMO) === undefined && writesCurrentFormat() && !this.start.stopping && mayChange();
     if (changes) this.memos.putLasting(MEMO, String(checkpointCalls));
     if (checkpointCalls >= Number(this.memos.get(MEMO) ?? Infinity)) this.#rules = CURRENT;

@@ -3,17 +3,15 @@ import type { Link } from "../transport/link.js";
 
 /** Small facts that an instance leaves for the later instances of its role. They are no events, so a replay need not repeat them. */
 export class Memos {
-  readonly isSupported: boolean;
   readonly #values: Map<string, string>;
 
   /** @param stop Ends the instance because its replay differs. */
   constructor(
     private readonly link: Link,
-    matching: Matching | undefined,
+    matching: Matching,
     readonly stop: (problem: string) => never,
   ) {
-    this.isSupported = matching !== undefined;
-    this.#values = new Map(Object.entries(matching?.memos ?? {}));
+    this.#values = new Map(Object.entries(matching.memos ?? {}));
   }
 
   get(key: string): string | undefined {
@@ -27,11 +25,11 @@ export class Memos {
 
   /** Stores a fact until the role's next checkpoint. The first value of a key wins. */
   put(key: string, value: string): void {
-    if (this.isSupported && !this.#values.has(key)) this.link.write({ type: "memo", key, value });
+    if (!this.#values.has(key)) this.link.write({ type: "memo", key, value });
   }
 
   putLasting(key: string, value: string): void {
-    if (!this.isSupported || this.#values.has(key)) return;
+    if (this.#values.has(key)) return;
     this.#values.set(key, value);
     this.link.write({ type: "memo", key, value, lasting: true });
   }
@@ -48,7 +46,6 @@ export class Memos {
   dispute(subject: string, problem: string): void {
     const key = `accepted/${subject.slice(0, 300)}`;
     if (this.#values.has(key)) return;
-    if (!this.isSupported) this.stop(problem);
     this.link.write({ type: "memo", key, value: "", disputed: true });
     this.stop(`${problem}, or continue regardless with \`rekindle session resume --accept-changes\``);
   }

@@ -37,7 +37,7 @@ export class Signatures {
     private readonly decodings: Decodings,
     loaded: unknown,
   ) {
-    this.isEnabled = ledger?.matching !== undefined && !ledger.nondeterministic;
+    this.isEnabled = !ledger.nondeterministic;
     const members = isRecord(loaded) ? Object.values(Object.getOwnPropertyDescriptors(loaded)) : [];
     this.resources = new Set([loaded, ...members.map(({ value }): unknown => value)]);
   }

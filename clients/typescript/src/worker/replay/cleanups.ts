@@ -96,7 +96,7 @@ export class Cleanups {
   #report(name: string, error: string | undefined): void {
     const report = JSON.stringify([name, error]);
     const isSurplus = error === undefined && this.#reports.size >= MAX_REPORTS;
-    if (!this.edition.isSupported || isSurplus || this.#reports.has(report)) return;
+    if (isSurplus || this.#reports.has(report)) return;
     this.#reports.add(report);
     this.link.write({ type: "omitted", name, error });
   }

@@ -12,7 +12,7 @@ export class Lineage {
 
   constructor(start: Start) {
     this.#start = start;
-    this.#originals = (start.ledger?.fork?.originals ?? []).map((original) => ({ ...original }));
+    this.#originals = (start.ledger.fork?.originals ?? []).map((original) => ({ ...original }));
   }
 
   get session(): string {
@@ -40,9 +40,9 @@ export class Lineage {
   /** The session in the URL of the callback with this key, and the text from which its token derives. */
   callback(key: string): { session: string; purpose: string } {
     const { ledger, session } = this.#start;
-    const renewal = ledger?.callbacks?.[key];
-    const owner = ledger?.fork?.callbacks[key] ?? (renewal === undefined ? this.#current?.session : undefined);
-    const execution = renewal ?? (owner === undefined ? ledger?.fork?.execution : undefined);
+    const renewal = ledger.callbacks?.[key];
+    const owner = ledger.fork?.callbacks[key] ?? (renewal === undefined ? this.#current?.session : undefined);
+    const execution = renewal ?? (owner === undefined ? ledger.fork?.execution : undefined);
     return { session: owner ?? session, purpose: execution === undefined ? key : `${key}@${execution}` };
   }
 }

@@ -18,15 +18,15 @@ export class Uuids {
     private readonly link: Link,
     private readonly lineage: Lineage,
   ) {
-    this.#renewals = [...(ledger?.uuids?.renewals ?? [])].reverse();
-    this.#borrowed = ledger?.uuids?.borrowed ?? Infinity;
+    this.#renewals = [...(ledger.uuids?.renewals ?? [])].reverse();
+    this.#borrowed = ledger.uuids?.borrowed ?? Infinity;
   }
 
   /** Returns the suffix of the text from which the UUID derives. `calls` counts the role's calls. */
   draw(number: number, calls: number): string {
     const { answers, isBorrowing } = this.lineage;
     const isNewMoment = this.#moment?.calls !== calls || this.#moment.answers !== answers;
-    if (number > this.last && isNewMoment && this.ledger?.matching !== undefined) {
+    if (number > this.last && isNewMoment) {
       this.#moment = { calls, answers };
       const fork = number > this.#borrowed && !isBorrowing ? this.ledger.fork : undefined;
       if (fork !== undefined) {

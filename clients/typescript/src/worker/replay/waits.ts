@@ -32,8 +32,8 @@ export class Waits {
 
   /** @param date The time at which it fires, if the role has named one. */
   startTimer(ms: number, date?: Date, key = this.recorder.progress.key("sleep"), signature?: Signature): Answer<void> {
-    const { requests, start, gate } = this.recorder;
-    const at = date && start.ledger && milliseconds(date.getTime());
+    const { requests, gate } = this.recorder;
+    const at = date && milliseconds(date.getTime());
     const timer = new Answer<void>(gate.isProtected);
     this.#timers.set(requests.send({ type: "sleep", key, ms, at, signature }), timer);
     return timer;

@@ -281,9 +281,8 @@ export class RunningAttempt implements Running {
   }
 
   #sendHeartbeat(json: string): void {
-    const { start, link, activity } = this.instance;
+    const { link, activity } = this.instance;
     if (!activity.has(this)) return;
-    if (!start.ledger?.heartbeats) return link.warnOnce("a heartbeat saves no progress below feature level 10; upgrade all nodes and agents");
     const header = { type: "heartbeat", request: this.request, json } as const;
     return this.grant ? this.grant.send(header) : link.write(header);
   }
@@ -362,8 +361,7 @@ export class RunningAttempt implements Running {
     if (plan.compensate === undefined) return;
     const release = this.#release;
     this.#release = undefined;
-    const reference = instance.start.ledger?.reference;
-    const undoing = reference === undefined ? this.#undoAlone(value) : this.#reportLate(reference, value);
+    const undoing = this.#reportLate(instance.start.ledger.reference, value);
     this.place?.keepFor(undoing);
     void undoing.finally(release);
   }
@@ -393,17 +391,6 @@ export class RunningAttempt implements Running {
       keyed: this.#hasReadKey,
     };
     return reportLate(instance, [success, result], (execution, environment) => this.#undo(value, this.#key, execution, environment));
-  }
-
-  /** Below feature level 8, the agent only learns that the step needs a new idempotency key. */
-  async #undoAlone(value: unknown): Promise<void> {
-    const { instance, plan } = this;
-    const error = await this.#undo(value, this.#key + (this.#isAbandoned ? "" : "/late"), this.identity.execution, instance.environment);
-    if (error !== undefined) return this.#warn(`could not be compensated: ${error}`);
-    const text = `step \`${plan.name}\` was compensated`;
-    const hasLedger = instance.start.ledger !== undefined;
-    if (hasLedger) instance.link.writeAlways({ type: "undone", key: plan.key });
-    instance.link.writeAlways({ type: "log", level: "info", text, undone: hasLedger ? undefined : plan.key });
   }
 
   /** Returns the error of the compensation. */

@@ -31,8 +31,7 @@ export function describeCall<T>(
   fn: object,
   { args, readonly, idempotent, unknown, compensate }: StepOptions<T>,
   ownTokens: ReadonlySet<string>,
-): LedgerCall | undefined {
-  if (start.ledger === undefined) return undefined;
+): LedgerCall {
   const isRecorded = start.exposed || ownTokens.size > 0 || compensate !== undefined || !(idempotent || readonly);
   const call: LedgerCall = readonly ? { readonly: true } : {};
   const bound = boundCall(fn);

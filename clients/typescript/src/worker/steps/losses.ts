@@ -173,8 +173,8 @@ export class Losses {
 
   /** Returns whether a race has left steps running. One that a step or child wins is a pool, whose equal calls are no retries. */
   #noteOvertaken(losers: ReadonlyMap<Promise<unknown>, Leftover>, recent: readonly Call[]): boolean {
-    const { gate, start } = this.instance;
-    if (!start.ledger?.unreceived || (this.#isOutcomeTurn && gate.isInTurn && !gate.isRaced)) return false;
+    const { gate } = this.instance;
+    if (this.#isOutcomeTurn && gate.isInTurn && !gate.isRaced) return false;
     const steps = [...losers].filter(([member]) => calls.has(member));
     const running = (steps.length > 0 ? steps.flatMap(([member]) => calls.get(member) ?? []) : recent).filter(({ step }) => !step.answer.done);
     this.races.note(running, { losers: (steps.length > 0 ? steps : [...losers]).map(([, leftover]) => leftover), isCertain: steps.length === 1 });

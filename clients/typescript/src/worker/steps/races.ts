@@ -42,7 +42,7 @@ export class Races {
       if (!isEqual && !mayBeEqual(call.plan, plan)) continue;
       // Releases up to 0.8.0 have made such a call a step of its own, which a replay has to repeat.
       const memo = `retry/${plan.key}`;
-      if (!memos.isSupported || (memos.get(memo) === undefined && backlog.mayHaveRecorded(plan.key))) return undefined;
+      if (memos.get(memo) === undefined && backlog.mayHaveRecorded(plan.key)) return undefined;
       memos.put(memo, "");
       this.#overtaken.delete(call);
       if (isCertain && isEqual) {

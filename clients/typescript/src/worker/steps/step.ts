@@ -62,7 +62,7 @@ export class Step {
     // Without a digest, the agent would describe a function of `step` as one whose arguments are not declared.
     const digest = this.plan.digest ?? (ledger?.opaque ? undefined : ledger?.request);
     const { app, start } = this.instance;
-    const portable = start.exposed && start.ledger?.matching && start.role.includes("[");
+    const portable = start.exposed && start.role.includes("[");
     const attempt = (this.#attempt = this.plan.settles ?? this.#attempt + 1);
     const signature = attempt === 1 ? this.plan.signature : undefined;
     const begin = !idempotent || compensate !== undefined;

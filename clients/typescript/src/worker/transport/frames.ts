@@ -76,7 +76,6 @@ export interface Recorded {
   keys?: string[];
 }
 
-/** Set from feature level 8 on. */
 export interface Matching {
   memos?: Record<string, string>;
   /** The journal has steps without a signature. */
@@ -104,32 +103,20 @@ export interface Start {
   undo?: "describe" | "try" | "only";
   /** The failure of some role can roll it back. */
   exposed?: boolean;
-  /** Set from feature level 7 on. `callbacks` has the executions of the callbacks that a rollback has withdrawn. */
-  ledger?: {
+  /** `callbacks` has the executions of the callbacks that a rollback has withdrawn. */
+  ledger: {
     callbacks?: Record<string, string>;
     settle?: Settle;
     fork?: Fork;
     uuids?: { renewals: [number, string][]; borrowed?: number };
-    extended?: boolean;
     nondeterministic?: boolean;
-    matching?: Matching;
+    matching: Matching;
     /** Identifies the session in `late`. */
-    reference?: number;
-    /** Set from feature level 9 on. */
-    stops?: boolean;
-    /** Whether the agent accepts `unreceived`. */
-    unreceived?: boolean;
-    /** Whether a `callback` may have a `link`. */
-    links?: boolean;
-    /** Whether a step may have a `post`, and whether the agent accepts `heartbeat`. */
-    posts?: boolean;
-    heartbeats?: boolean;
-    /** That of the session. Set from feature level 11 on. */
-    priority?: number;
+    reference: number;
+    /** That of the session. */
+    priority: number;
   };
   workflow?: string;
-  /** Whether the agent accepts the frames of `Signals`. */
-  signals?: boolean;
   public_url?: string;
   trace?: TraceHeaders & { started: number; replayed: number; trial?: boolean; waited?: boolean };
   /** `pools` replaces `pool` if the role has several over the family. */
@@ -282,8 +269,7 @@ export type FromWorker =
   | { type: "callback"; token: string; key?: string; closed?: boolean; public_url?: string; link?: { to: string; label: string; form: string } }
   | { type: "label"; key: string; value: string }
   | { type: "publish"; resumed: true | undefined }
-  | { type: "log"; level: string; text: string; undone?: string }
-  | { type: "undone"; key: string }
+  | { type: "log"; level: string; text: string }
   | { type: "drawn"; number: number; saved?: boolean; forked?: boolean }
   | { type: "memo"; key: string; value: string; lasting?: boolean; disputed?: boolean }
   | { type: "idle"; seen: number }
