@@ -236,18 +236,27 @@ impl Choices {
         network: &Network,
     ) -> Result<Vec<AffectedStep>, String> {
         let mut entries = Vec::new();
+        let mut terms = Terms::default();
         for signal in buffer.iter().filter(|it| !it.has_subject() && cuts.iter().any(|cut| cut.role == it.role)) {
             let fate = match self.of_signal(network.role_name(signal.role), signal, buffer)? {
+                // It names a question of the original, so no wait of the fork takes it.
+                None if signal.answered().is_some() => continue,
                 None => Fate::Undecided,
-                Some(Choice::Keep) => Fate::Answered,
+                Some(Choice::Keep) => {
+                    terms.kept.push(signal.number);
+                    Fate::Answered
+                }
                 Some(Choice::AskAgain) if signal.label.starts_with(CALLBACK_PREFIX) => {
                     return Err(EARLIER_CALLBACK.to_owned());
                 }
-                Some(Choice::AskAgain) => Fate::Withdrawn,
+                Some(Choice::AskAgain) => {
+                    terms.dropped.push(signal.number);
+                    Fate::Withdrawn
+                }
             };
             entries.push(signal.as_answer(fate));
         }
-        buffer.retain(|signal| !entries.contains(&signal.as_answer(Fate::Withdrawn)));
+        terms.filter_signals(buffer);
         Ok(entries)
     }
 }
