@@ -43,8 +43,6 @@ _PYTHON = {
     "webhook": End("link charge"),
 }
 _COMMON_MATCHING = {
-    # Its timestamps are not listed in `varies`.
-    "timestamps": _COMMON["timestamps"]._replace(orphans=["stamp"]),
     "signed": End("open mail mail close", ["open", "mail ada", "mail bob", "close"]),
     "repriced": End("charge", orphans=["charge"]),
     "patches": End("open stored late"),
@@ -61,6 +59,8 @@ _PYTHON_MATCHING = {
 # In the other releases, its compensations would see live values, or pause without `compensate_with`.
 _ONLY_IN = {"acd68799": {"seats": End("aisle window cancel-window cancel-aisle", status="failed")}}
 WITHOUT_MATCHING = {"fe7b329e"}
+# These releases compare timestamps that their replays do not repeat.
+_WITH_REAL_CLOCKS = {"acd68799", "4e215796", "cad44a49", "cf139602"}
 # The sessions that are stored in a pause, with the flags that resume them.
 _PAUSED = {
     "billing.discrepancy": [],
@@ -74,16 +74,20 @@ _RUNNING = {"billing.unsettled": "reserve", "billing.granted": "charge"}
 _ROLLED_BACK = (".claims", ".leftover")
 
 
+def _common(commit: str) -> dict[str, End]:
+    return _COMMON | {"timestamps": _COMMON["timestamps"]._replace(orphans=["stamp"] if commit in _WITH_REAL_CLOCKS else [])}
+
+
 def python(commit: str) -> dict[str, End]:
     """The Python sessions that a release stores."""
     matching = {} if commit in WITHOUT_MATCHING else _COMMON_MATCHING | _PYTHON_MATCHING
-    return {f"billing.{workflow}": end for workflow, end in (_COMMON | _PYTHON | matching | _ONLY_IN.get(commit, {})).items()}
+    return {f"billing.{workflow}": end for workflow, end in (_common(commit) | _PYTHON | matching | _ONLY_IN.get(commit, {})).items()}
 
 
 def typescript(commit: str) -> dict[str, End]:
     """The TypeScript sessions that a release stores."""
     matching = {} if commit in WITHOUT_MATCHING else _COMMON_MATCHING
-    return {f"renewals.{workflow}": end for workflow, end in (_COMMON | matching).items()}
+    return {f"renewals.{workflow}": end for workflow, end in (_common(commit) | matching).items()}
 
 
 def create(cluster: Scratch, ends: dict[str, End]) -> None:

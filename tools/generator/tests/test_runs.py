@@ -101,8 +101,9 @@ def test_no_edit_gives_an_outcome_to_another_request(language, capsys, unavailab
 
 @pytest.mark.parametrize("language", FAST_IN_PYTHON)
 def test_stopped_workflows_clean_up_as_in_asyncio(language):
-    # In Python, seed 74 has a block that raises long before a call beside it is abandoned. In TypeScript, 316 and 327 throw after a success.
-    seeds = [*range(1, 41), *{"python": (74, 343, 713), "typescript": (120, 316, 327, 362)}.get(language, ())]
+    # In Python, seed 74 has a block that raises long before a call beside it is abandoned. In TypeScript, 316 and 327 throw after a success,
+    # and 221 catches that.
+    seeds = [*range(1, 41), *{"python": (74, 343, 713), "typescript": (120, 221, 316, 327, 362)}.get(language, ())]
     assert run(language, seeds, "--stops") == 0
 
 

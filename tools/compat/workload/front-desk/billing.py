@@ -12,7 +12,9 @@ from effects import CENTURY, is_held, perform, perform_and_hold, undo
 
 import rekindle
 
-app = rekindle.App("billing", keep=CENTURY, evict_after="100ms", keep_checkpoints=2, claim_timeout="100ms")
+app = rekindle.App(
+    "billing", keep=CENTURY, evict_after="100ms", keep_checkpoints=2, claim_timeout="100ms", on_change="report", on_orphan="report"
+)
 
 
 @dataclass

@@ -7,7 +7,7 @@ from effects import CENTURY, is_held, look_up, perform, perform_and_hold, undo, 
 
 import rekindle
 
-app = rekindle.App("desk", keep=CENTURY, evict_after="100ms", max_restarts=3)
+app = rekindle.App("desk", keep=CENTURY, evict_after="100ms", max_restarts=3, on_orphan="report")
 app.limit("provider", concurrent=1, rate="10/15m", burst=100)
 team = app.add_protocol("team", "team.scr")
 

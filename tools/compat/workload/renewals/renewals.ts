@@ -4,7 +4,7 @@ import { appendFileSync, existsSync } from "node:fs";
 
 import { App, type Context, idempotencyKey, OutcomeUnknown, step, TerminalError } from "rekindle";
 
-export const app = new App("renewals", { keep: "36500d", evictAfter: "100ms" });
+export const app = new App("renewals", { keep: "36500d", evictAfter: "100ms", onChange: "report", onOrphan: "report" });
 
 function perform(session: string, text: string): string {
   appendFileSync(`${process.env.COMPAT_DIR}/steps`, `${JSON.stringify([session, text, idempotencyKey()])}\n`);
