@@ -82,7 +82,9 @@ pub(crate) fn repeat(track: &Track, instance: &mut Instance, key: &str, env: &En
     let Some(at) = wait_with_key(instance, key) else { return instance.abandoned.iter().any(|it| it == key) };
     if instance.sleeps[at].is_withdrawn() {
         instance.withdrawal_deadline = None;
-        end(track, instance, at);
+        // A replay that was slow to withdraw the wait has recorded a second withdrawal.
+        let key = end(track, instance, at);
+        instance.abandoned.push(key);
     } else if keeps_waiting(instance, env) {
         instance.sleeps.get_mut(at).listen.iter_mut().for_each(|listen| listen.outlasts_withdrawal = true);
     } else {

@@ -623,3 +623,25 @@ def test_a_role_that_waits_in_its_own_context_manager_is_evicted(make_provider):
     with provider.serve() as client:
         assert replay(provider, client.start(flow)) == ("completed", [])
     assert len(runs) == 2
+
+
+def test_a_wait_that_one_replay_withdraws_late_does_not_stop_the_next(make_provider):
+    provider, sent = make_provider(evict_after=0.01), []
+
+    @provider.app.workflow
+    async def flow(ctx):
+        never = asyncio.ensure_future(ctx.signal("never"))
+        await ctx.step("begin", int, idempotent=True)
+        if sent != ["first"]:
+            never.cancel()
+        await ctx.signal("first")
+        never.cancel()
+        await ctx.signal("second")
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        for name in ("first", "second"):
+            until(lambda name=name: (info := handle.status()).status == "waiting" and [it.label for it in info.questions] == [name])
+            sent.append(name)
+            handle.send(name)
+        assert provider.end(handle) == ("completed", [])
