@@ -1,4 +1,4 @@
-//! Every event that was ever committed, and the cuts and messages that the definitions in `docs/internals/journal.md` derive from them.
+//! Every event that was ever committed, and the cuts and messages that the definitions in `docs/internals/recovery.md` derive from them.
 //!
 //! Nothing is garbage-collected here, and no count of the agent is trusted: messages are numbered by walking the protocol.
 
