@@ -304,6 +304,14 @@ export interface Context extends Signals {
    * try { await ship(order); } finally { await ctx.cleanup(() => unlock(order)); }
    * ```
    *
+   * A step that is running at the stop is abandoned: `stepCancelled()` is true, and unless it has a compensation, its
+   * `signal` aborts after `cancelGrace`. A read-only step is interrupted at once. The cleanup's effects wait for the
+   * step, and an equal call takes it over; a closure needs `args` for that.
+   *
+   * A role that catches the error and keeps making calls is ended after 100,000 refusals, or 20 with a wait between
+   * them, plus one for each call that the stop rejected. Running cleanups finish, but later `finally` blocks do not
+   * run. That is listed as a failed `cleanup`.
+   *
    * @throws The error of `work`. After a stop, the session also lists it in `orphanedSteps`.
    */
   cleanup<T>(work: () => T | PromiseLike<T>): Promise<T>;
@@ -341,6 +349,13 @@ export interface Context extends Signals {
    *
    * A role that resumes here starts from its first line with `restored` set, and must reach this call without repeating
    * earlier steps or messages.
+   *
+   * A nondeterministic role's checkpoint is stored before the effect that follows it, even if it is not due. If that is
+   * impossible, the log says why: a call was pending, the state is too large to encode in every round, or a throttled
+   * checkpoint was followed by another call first.
+   *
+   * A restored role recognises the draws before its loop by reading the app's files. Under a loader that compiles in
+   * memory, such as `tsx`, draw those values before the role first reads `ctx.restored`.
    *
    * @param state Any value that a step could return.
    * @throws PayloadError if the state or a registered compensation cannot be saved.

@@ -1,4 +1,4 @@
-/** Gives up the calls that a stop or the role's end leaves without a caller. */
+/** Tells the agent of the steps and children that nothing awaits any more, after a cancellation or the role's end. */
 
 import type { CancelledError } from "../errors.js";
 import type { Caller } from "./calls/caller.js";

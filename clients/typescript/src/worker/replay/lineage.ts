@@ -1,4 +1,6 @@
-/** The id that a role of a fork sees: that of the original while it replays the original's events, and then its own. */
+/**
+ * The session id that a role sees in a fork: the original's while it replays the original's events, and then its own.
+ */
 
 import { ANSWERS, type Borrowed, type Start } from "../transport/frames.js";
 import { reaches } from "../transport/names.js";

@@ -1,4 +1,4 @@
-/** Tells the agent where a role draws UUIDs, so that a rollback or a fork can renew those past its line. */
+/** Tells the agent where a role generates UUIDs, so that those after a rollback's or a fork's line get new values. */
 
 import type { Start } from "../transport/frames.js";
 import type { Link } from "../transport/link.js";

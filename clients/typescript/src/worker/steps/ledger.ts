@@ -1,4 +1,7 @@
-/** Describes a step for the ledger, and makes the step again from that description. */
+/**
+ * Describes a step's call to the agent, which compares calls after a rollback, and rebuilds the call from that
+ * description.
+ */
 
 import { JSON_TYPE } from "../../codecs/envelope.js";
 import * as exact from "../../codecs/exact.js";
