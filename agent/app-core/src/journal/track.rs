@@ -2,7 +2,7 @@
 //! recorded events; after the last one, its new events are appended.
 //!
 //! Invariants
-//! * the position is between the base checkpoint and the end, and only a live instance changes the end;
+//! * the position is between the base checkpoint and the end, and only a live instance or a step's outcome moves the end;
 //! * neither a cut nor a checkpoint goes back behind the base, which is stable.
 
 use std::collections::BTreeMap;
@@ -447,7 +447,11 @@ impl Track {
     /// Moves past the recorded event, or past this new one.
     pub(crate) fn pass(&mut self, new: Option<Event>) {
         if let Some(event) = new {
-            debug_assert_eq!(self.progress.position, self.end(), "only a live instance appends an event");
+            // An attempt that has outlived its instance can end before the next instance starts.
+            debug_assert!(
+                self.progress.position == self.end() || matches!(event, Event::Step(_)),
+                "only a live instance appends an event"
+            );
             self.event_bytes += logged_bytes(&event);
             if let Some((from, to)) = hidden_round(&event, self.progress.position) {
                 self.hidden.insert(from, to);
