@@ -31,7 +31,6 @@ use rekindle_statemachine::apps::saved::Restore;
 use rekindle_statemachine::apps::session::Binding;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::command::{Command, Reply};
-use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{RequestId, SessionId};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -51,12 +50,6 @@ use crate::runtime::threads::run_blocking;
 #[derive(Clone)]
 pub(crate) struct AppsService {
     pub(crate) cluster: Arc<ClusterService>,
-}
-
-/// The `--sessions` prefix of the caller's token, once the cluster can store it.
-fn session_prefix(cluster: &ClusterService, caller: &Caller) -> Result<String, RequestError> {
-    let is_stored = cluster.replica.state().level().has(Feature::OutgoingSignals);
-    Ok(if is_stored { caller.access()?.sessions } else { String::new() })
 }
 
 fn started(reply: AppReply) -> v1::AppStartReply {

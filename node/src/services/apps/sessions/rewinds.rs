@@ -33,8 +33,8 @@ use super::lookup::{self, Found};
 use super::repairs::{self, Named};
 use super::{forks, repair_versions, snapshots};
 use crate::runtime::threads::run_blocking;
+use crate::services::apps::AppsService;
 use crate::services::apps::revisions::{compatibility, sizes};
-use crate::services::apps::{AppsService, session_prefix};
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
@@ -76,10 +76,8 @@ pub(super) async fn go_back(
     let refuse = |why: String| RequestError::invalid(format!("session `{}` was not {done}: {why}", request.id));
     let (repair, named) = repair.unzip();
     let mut options = options(cluster, request, repair)?;
-    if let Some(options) = options.as_mut().filter(|_| level.has(Feature::Repairs)) {
-        options.cause = cause(caller, request, options);
-        options.request = request::request_id(&request.request_id).ok();
-    }
+    options.cause = cause(caller, request, &options);
+    options.request = request::request_id(&request.request_id).ok();
     if let Some(reply) = confirmation::of_retry(cluster, found, request, done) {
         return reply;
     }
@@ -88,23 +86,20 @@ pub(super) async fn go_back(
             "session `{id}` has finished, so it cannot be {done}\nhint: `rekindle session fork` continues it under a new id"
         )));
     };
-    let (session, target) = run_blocking(|| match options.as_mut().and_then(|it| it.repair.as_mut()).zip(named) {
+    let (session, target) = run_blocking(|| match options.repair.as_mut().zip(named) {
         Some((repair, named)) => current.aim_repair(&own.spec, level, named, repair),
         None => aim(current, &own.spec, request).map(|target| (Cow::Borrowed(&**current), Some(target))),
     })?;
     let saved = run_blocking(|| Saved::copy(&session, &own.spec));
-    let mut objection = None;
-    if let Some(options) = options.as_mut().filter(|_| level.has(Feature::Repairs)) {
-        options.round_start = target.as_ref().filter(|it| it.step.is_none()).and_then(|it| saved.round_start(it.role));
-        objection = repairs::check_targets(&saved, target.as_ref(), options).map_err(refuse)?;
-    }
+    options.round_start = target.as_ref().filter(|it| it.step.is_none()).and_then(|it| saved.round_start(it.role));
+    let objection = repairs::check_targets(&saved, target.as_ref(), &mut options).map_err(refuse)?;
     let Continuation { revision, spec, network, renumbered } =
         continuation(cluster, &found.summary(), &saved, request.upgrade).await?;
     let is_outdated = || named.is_some() && repair_versions::has_newer_service(cluster, &session, &own.spec);
     let upgrade = network.filter(|_| session.revision != revision || is_outdated()).map(|network| (revision, network));
     let (role, upgrades) = (target.as_ref().map_or("", |it| saved.network.role_name(it.role)), upgrade.is_some());
     let mut reply = repair_versions::reply(cluster, &session, (revision, &*spec), (role, upgrades));
-    let mut rewind = Rewind { number: 1, target, is_fork: false, upgrade, options };
+    let mut rewind = Rewind { number: 1, target, is_fork: false, upgrade, options: Some(options) };
     let (is_running, now) = (!rewind.needs_release() && session.host().is_some(), cluster.replica.state().time());
     let mut plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, now))?;
     if let Some(why) = objection.or_else(|| rewind.options.as_ref()?.check_confirmed(&plan, &saved.network).err()) {
@@ -188,23 +183,23 @@ fn cause(caller: &Caller, request: &v1::AppRewindRequest, options: &RewindOption
     cut(&format!("{what}{who}{why}"), PREVIEW_BYTES)
 }
 
-/// Validates the operator's options. Returns `None` below [`Feature::SafeRewinds`].
+/// Validates the operator's options.
 fn options(
     cluster: &ClusterService,
     request: &v1::AppRewindRequest,
     repair: Option<RepairOptions>,
-) -> Result<Option<Box<RewindOptions>>, RequestError> {
+) -> Result<Box<RewindOptions>, RequestError> {
     let (result, confirmed, undone) = (request.result.clone(), request.confirm.clone(), request.undone.clone());
     let level = cluster.replica.state().level();
     let choices = Choices { kept: request.keep.clone(), asked_again: request.ask_again.clone() };
-    let (has_choices, is_supported) = (!choices.is_empty(), level.has(Feature::SafeRewinds));
+    let has_choices = !choices.is_empty();
     let answers = Some(choices).filter(|_| repair.is_none() && level.has(Feature::ExplicitChoices));
     let options = RewindOptions { result, confirmed, undone, repair, answers, ..RewindOptions::default() };
     let names = options.confirmed.iter().chain(&options.undone).chain(&request.keep).chain(&request.ask_again);
     let bytes: usize = options.result.iter().chain(names).map(|it| it.len() + 1).sum();
     let has_repair = options.result.is_some() || !options.confirmed.is_empty() || !options.undone.is_empty();
     let problem = match options.result.as_deref().map(serde_json::from_str::<serde::de::IgnoredAny>) {
-        _ if bytes == 0 => return Ok(is_supported.then(|| Box::new(options))),
+        _ if bytes == 0 => return Ok(Box::new(options)),
         _ if !request.fork_as.is_empty() && has_repair => "a fork takes no `result`, `confirm` or `undone`".to_owned(),
         _ if has_choices && options.answers.is_none() && request.fork_as.is_empty() => {
             format!(
@@ -212,16 +207,10 @@ fn options(
                 Feature::ExplicitChoices.since()
             )
         }
-        _ if !is_supported => {
-            format!(
-                "`result` and `undone` need feature level {}: finish the upgrade first",
-                Feature::SafeRewinds.since()
-            )
-        }
         _ if bytes > SUPPLIED_BYTES => format!("the result and the names exceed {} KiB", SUPPLIED_BYTES >> 10),
         Some(Err(error)) => format!("the result is not JSON: {error}"),
         Some(_) if request.step.is_empty() => "a result needs a step\nhint: name it with `--step`".to_owned(),
-        _ => return Ok(Some(Box::new(options))),
+        _ => return Ok(Box::new(options)),
     };
     Err(RequestError::invalid(problem))
 }
@@ -288,19 +277,12 @@ async fn fork(
 ) -> Result<v1::AppRewindReply, RequestError> {
     caller.check_session_access(&request.fork_as)?;
     let (cluster, id) = (&*service.cluster, SessionId(request.fork_as.clone()));
-    let (original, mut saved) = (found.summary(), journals(cluster, found).await?);
+    let original = found.summary();
+    let saved = journals(cluster, found).await?;
     let (role, step) = (given(&request.role), given(&request.step));
     let Continuation { revision, spec, renumbered, .. } =
         continuation(cluster, &original, &saved, request.upgrade).await?;
-    let level = cluster.replica.state().level();
-    let planned = if level.has(Feature::SafeForks) {
-        forks::plan(cluster, (found, saved), &spec, (role, step)).await
-    } else {
-        let rewind = Rewind { number: 1, target: saved.target(role, step)?, is_fork: true, ..Rewind::default() };
-        let plan = run_blocking(|| saved.plan(&spec, &rewind, false, cluster.replica.state().time()))?;
-        saved.fork(rewind);
-        Ok(Fork { saved, labels: original.labels, plan, borrowed: Vec::new() })
-    };
+    let planned = forks::plan(cluster, (found, saved), &spec, (role, step)).await;
     let choices = Choices { kept: request.keep.clone(), asked_again: request.ask_again.clone() };
     let refuse = |why: String| RequestError::invalid(format!("session `{}` was not forked: {why}", request.id));
     let planned = planned.and_then(|mut fork| match fork.decide_answers(&choices).map_err(refuse)? {
@@ -330,8 +312,7 @@ async fn fork(
         labels.insert(ORIGINAL_LABEL.to_owned(), request.id.clone());
         let source = Ancestor { id: original.id, generation: original.generation };
         let inherited = original.provenance.as_deref();
-        saved.provenance =
-            level.has(Feature::Provenance).then(|| Box::new(Provenance::below(Starter::Fork, source, inherited)));
+        saved.provenance = Some(Box::new(Provenance::below(Starter::Fork, source, inherited)));
         let restore = Restore { id, revision, timeout_ms: None, labels, saved };
         reply.created = start(service, caller, restore).await? == AppReply::Started { created: true };
     }
@@ -394,7 +375,7 @@ async fn start(service: &AppsService, caller: &Caller, mut restore: Restore) -> 
     if apps.len() > inherited.len() {
         *inherited = apps;
     }
-    let sessions = session_prefix(&service.cluster, caller)?;
+    let sessions = caller.access()?.sessions;
     if sessions.len() > restore.saved.sessions.len() {
         restore.saved.sessions = sessions;
     }
