@@ -1,7 +1,7 @@
 """Restores a path that another operating system has recorded, and whose class cannot be instantiated here.
 
 A `Path` that was recorded on Windows replays as a `Path` on Linux, and the reverse. If the other system would read it
-differently, as it would `C:\data`, it replays as a pure path of the recording system. As a step's argument, a path
+differently, as it would a drive letter, it replays as a pure path of the recording system. As a step's argument, a path
 matches across systems too.
 """
 
