@@ -41,7 +41,10 @@ def main() -> int:
     offloading = add_check("offloading", "waiting sessions on disk beside sessions in memory, which are generated")
     offloading.add_argument("--orders", type=size, default=2_000_000, help="each with three results of 200 bytes")
     offloading.add_argument("--chats", type=size, default=200_000, help="each with ten results of 2,000 bytes")
-    for check in (capacity, history, offloading):
+    storage = add_check("storage", "bytes per turn of a long chat, and one erasure among many waiting chats")
+    storage.add_argument("--turns", type=size, default=200, help="of 8 KB each; the early turn is at a tenth")
+    storage.add_argument("--chats", type=size, default=200_000, help="the larger number; the other is a tenth")
+    for check in (capacity, history, offloading, storage):
         check.add_argument("--rest", type=float, default=10, help="seconds over which CPU use at rest is measured")
 
     archive = add_check("archive", "finished sessions move to the blob store while the leader is killed")
