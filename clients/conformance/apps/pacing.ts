@@ -1,6 +1,6 @@
 /** Steps that name their retry delay, and children that get their parent's priority. ../README.md describes the app. */
 
-import { App, type Attempt, type Context, RetryAfter } from "rekindle";
+import { App, type Attempt, type Context, RetryAfter, TerminalError } from "rekindle";
 
 import { Job } from "./job.js";
 
@@ -22,6 +22,11 @@ app.workflow("throttled", async (ctx: Context, input: ReturnType<Job["child"]>) 
     if (error instanceof RetryAfter) return error.message;
     throw error;
   }
+});
+
+app.workflow("refunded", async (ctx: Context, input: ReturnType<Job["child"]>) => {
+  await ctx.step("charge", () => input, { compensate: (result, attempt) => void fetchOnce(Job.parse(result), attempt) });
+  throw new TerminalError("declined");
 });
 
 const LEAF = "pacing-typescript.leaf";

@@ -40,6 +40,14 @@ def test_a_long_delay_is_a_timer_that_holds_no_worker(cluster: Dev, throttled: S
     handle.terminate()
 
 
+def test_a_compensation_is_retried_after_its_delay(throttled: Session) -> None:
+    throttled.app = throttled.app.replace(".throttled", ".refunded")
+    reaches(throttled.start("plain", value=[1500]), "failed")
+    keys, times_ms = zip(*map(str.split, throttled.effects()), strict=True)
+    assert len(keys) == 2 and len(set(keys)) == 1
+    assert float(times_ms[1]) - float(times_ms[0]) > 1200
+
+
 def test_an_app_or_a_call_passes_a_priority_on(cluster: Dev, language: str) -> None:
     app = cluster.deploy(LANGUAGES[language].format("pacing"))
     assert completes(cluster.admin.start(f"{app}.heir", priority=10)) == [10, 0, 0, 11]

@@ -439,6 +439,9 @@ export class RunningAttempt implements Running {
       this.#foundNothing = this.#isLookingUp && thrown instanceof NotExecuted;
       return this.#fail(this.#miss(cause), thrown);
     }
+    if (plan.compensates !== undefined && thrown instanceof RetryAfter) {
+      return this.#fail({ ...this.#miss(cause), delay_ms: thrown.retryAfterMs }, thrown);
+    }
     let [error, retry] = [thrown, false];
     try {
       retry = mayRetry && plan.compensates === undefined && (plan.retry ?? ON_REQUEST).allows(thrown, this.number);

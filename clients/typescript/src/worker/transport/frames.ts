@@ -299,6 +299,8 @@ export interface Miss {
   pause?: true;
   /** The code has read its idempotency key. */
   keyed?: true | undefined;
+  /** A compensation has asked for this wait before its next attempt. */
+  delay_ms?: number;
 }
 
 export interface LateSuccess {
