@@ -71,11 +71,9 @@ impl Context {
         &self.instance.start.role
     }
 
-    /// The session's priority. `.priority(ctx.priority()?)` passes it on to a child. Fails below feature level 11.
+    /// The session's priority. `.priority(ctx.priority()?)` passes it on to a child.
     pub fn priority(&self) -> Result<i32, Error> {
-        let unknown =
-            || Error::new(ErrorKind::Usage, "`priority` needs feature level 11\nhint: upgrade all nodes and agents");
-        self.instance.start.priority().ok_or_else(unknown)
+        Ok(self.instance.start.priority())
     }
 
     /// Increases each time the role restarts. For diagnostics only: it differs on replay.
@@ -382,10 +380,6 @@ impl Context {
             return Err(Error::new(ErrorKind::Usage, problem));
         }
         let state = &mut *self.instance.state_for("patched")?;
-        if !state.memos.is_supported() {
-            self.instance
-                .warn_once(state, "`Context::patched` is false below feature level 8; upgrade all nodes and agents");
-        }
         let is_behind = state.requests.backlog.is_outstanding(state.requests.progress.round());
         Ok(state.requests.progress.patches().is_patched(name, is_behind, is_final, &mut state.memos))
     }

@@ -77,7 +77,6 @@ pub(crate) struct Instance {
     /// Shared by the attempts that have timed out and may yet have to be compensated.
     pub(crate) stragglers: Arc<RwLock<()>>,
     pub(crate) threads: Arc<Threads>,
-    pub(crate) has_dropped_heartbeat: Arc<AtomicBool>,
     pub(crate) has_overdue_retry: Arc<AtomicBool>,
     pub(crate) wakers: Wakers,
     /// Whether the agent accepts `expect`, `unread` and `straggling`.
@@ -195,7 +194,6 @@ impl Instance {
             wakers: Wakers::new(),
             is_extended,
             stragglers: Arc::default(),
-            has_dropped_heartbeat: Arc::default(),
             has_overdue_retry: Arc::default(),
             state: Mutex::new(state),
         }
@@ -340,7 +338,7 @@ impl Instance {
 
     pub(crate) fn log(&self, level: &str, text: &str) {
         let (level, text) = (shortened(level, 16).to_owned(), shortened(text, LOG_LINE_BYTES).to_owned());
-        self.port.write(ToAgent::Log { level, text, undone: None });
+        self.port.write(ToAgent::Log { level, text });
     }
 
     pub(crate) fn warn_once(&self, state: &mut State, text: &str) {

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::child::Child;
 use crate::context::Context;
-use crate::error::{BoxError, Error, ErrorKind};
+use crate::error::{BoxError, Error};
 use crate::frames::PostInfo;
 use crate::instance::Instance;
 use crate::payload::{Encode, Payload, STREAM_BYTES};
@@ -23,7 +23,8 @@ impl Context {
     /// while the receiver's buffer is full.
     ///
     /// # Errors
-    /// [`ErrorKind::UnknownSession`] if the session has finished or is out of reach, and [`ErrorKind::Invalid`] if it refuses the name.
+    /// [`ErrorKind::UnknownSession`](crate::ErrorKind::UnknownSession) if the session has finished or is out of reach,
+    /// and [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if it refuses the name.
     #[track_caller]
     pub fn send_signal<T: Encode + ?Sized>(&self, session: &str, name: &str, payload: &T) -> Posting {
         self.send_signal_to(session, "", name, payload)
@@ -35,7 +36,7 @@ impl Context {
         signal(&self.instance, session, role, name, payload)
     }
 
-    /// Cancels a child, unless it has finished, and does not wait for it. Any other session is [`ErrorKind::Invalid`].
+    /// Cancels a child, unless it has finished, and does not wait for it. Any other session is [`ErrorKind::Invalid`](crate::ErrorKind::Invalid).
     #[track_caller]
     pub fn cancel_child(&self, id: &str) -> Posting {
         cancel(&self.instance, id)
@@ -77,11 +78,8 @@ fn perform(
     instance: &Arc<Instance>,
     name: &str,
     values: &impl Serialize,
-    mut post: Result<(PostInfo, Payload), Error>,
+    post: Result<(PostInfo, Payload), Error>,
 ) -> Posting {
-    if !instance.start.ledger.as_ref().is_some_and(|ledger| ledger.posts) {
-        post = Err(Error::new(ErrorKind::Usage, format!("`{name}` needs feature level 10")));
-    }
     let step =
         Step::new(instance, name, Location::caller(), || std::future::ready(Ok::<_, BoxError>(Payload::default())));
     // The cluster decides which refusals are retried, and how often.

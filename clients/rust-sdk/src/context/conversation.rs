@@ -67,7 +67,7 @@ impl Context {
     /// [`receive`](Self::receive) the answer.
     ///
     /// # Errors
-    /// Those of [`send`](Self::send), and [`ErrorKind::Usage`] if the address of the HTTP API is not known, or below feature level 10.
+    /// Those of [`send`](Self::send), and [`ErrorKind::Usage`] if the address of the HTTP API is not known.
     #[track_caller]
     pub fn link<T: Encode + ?Sized>(
         &self,
@@ -93,10 +93,6 @@ impl Context {
     ) -> impl Future<Output = Result<String, Error>> {
         let location = Location::caller();
         async move {
-            if !self.instance.start.ledger.as_ref().is_some_and(|ledger| ledger.links) {
-                let problem = "`Context::link` needs feature level 10\nhint: upgrade all nodes and agents";
-                return Err(Error::new(ErrorKind::Usage, problem));
-            }
             let (payload, form) = (payload.encode()?.within(VALUE_BYTES, "the message")?, schemas.to_string());
             if form.len() > FORM_BYTES {
                 return Err(Error::new(ErrorKind::Limit, "the schemas of a link exceed 8 KiB"));

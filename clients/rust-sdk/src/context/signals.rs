@@ -3,7 +3,6 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::panic::Location;
-use std::sync::MutexGuard;
 use std::time::Duration;
 
 use futures::channel::oneshot;
@@ -16,7 +15,7 @@ use crate::frames::ToAgent;
 use crate::instance::inbox::Received;
 use crate::instance::matching::decodings::{self, Source};
 use crate::instance::matching::signatures::WaitEnd;
-use crate::instance::{Dropped, Instance, State};
+use crate::instance::{Dropped, Instance};
 use crate::payload::{Decode, Encode, Payload, milliseconds};
 
 const VALUE_BYTES: usize = 512 << 10;
@@ -109,18 +108,14 @@ impl Context {
     /// Opens a callback that decodes forms, refuses a wrong delivery without using up its URL, and answers a redelivery with 200.
     ///
     /// # Errors
-    /// [`ErrorKind::Usage`] below feature level 7, and [`ErrorKind::Limit`] if the prompt and the schema exceed 8 KiB.
+    /// [`ErrorKind::Limit`] if the prompt and the schema exceed 8 KiB.
     pub fn web_callback<T: Decode>(&self, web: Web) -> Result<Callback<T>, Error> {
-        if !self.instance.is_extended {
-            let problem = "`Context::web_callback` needs feature level 7\nhint: upgrade all nodes and agents";
-            return Err(Error::new(ErrorKind::Usage, problem));
-        }
         self.open_callback(Some(web))
     }
 
     fn open_callback<T: Decode>(&self, web: Option<Web>) -> Result<Callback<T>, Error> {
         let form = web.as_ref().unwrap_or(&Web::default()).form::<T>()?;
-        let mut state = self.enter_signals("callback")?;
+        let mut state = self.instance.enter("callback")?;
         let (key, address) = Address::next(&self.instance, &mut state, "");
         let (token, public_url) = (address.token.clone(), address.base.clone());
         state.checkpoint_holds += 1;
@@ -139,7 +134,7 @@ impl Context {
     pub async fn publish<T: Encode + ?Sized>(&self, value: &T) -> Result<(), Error> {
         let payload = small(value, "the published value")?;
         self.instance.admit("publish", None).await?;
-        let is_catching_up = self.enter_signals("publish")?.requests.progress.is_catching_up();
+        let is_catching_up = self.instance.enter("publish")?.requests.progress.is_catching_up();
         self.emit(ToAgent::Publish { resumed: self.restored.is_some() && !is_catching_up }, payload).await
     }
 
@@ -148,7 +143,7 @@ impl Context {
     /// # Errors
     /// [`ErrorKind::Limit`] if the key or the value exceeds 256 bytes.
     pub fn label(&self, key: &str, value: &str) -> Result<(), Error> {
-        drop(self.enter_signals("label")?);
+        drop(self.instance.enter("label")?);
         if key.len().max(value.len()) > LABEL_BYTES {
             return Err(Error::new(
                 ErrorKind::Limit,
@@ -157,14 +152,6 @@ impl Context {
         }
         self.instance.port.write(ToAgent::Label { key: key.to_owned(), value: value.to_owned() });
         Ok(())
-    }
-
-    fn enter_signals(&self, call: &str) -> Result<MutexGuard<'_, State>, Error> {
-        if !self.instance.start.signals {
-            let problem = format!("`Context::{call}` needs feature level 6\nhint: upgrade all nodes and agents");
-            return Err(Error::new(ErrorKind::Usage, problem));
-        }
-        self.instance.enter(call)
     }
 }
 
@@ -211,7 +198,7 @@ impl Signal<'_> {
         }
         instance.admit("signal", None).await?;
         if let Some(state) = self.state.clone().transpose()? {
-            self.context.enter_signals("signal")?.checkpoint_due = true;
+            self.context.instance.enter("signal")?.checkpoint_due = true;
             self.context.checkpoint(&state).await?;
         }
         let what = format!("the signal `{}`", self.label());
@@ -258,7 +245,7 @@ impl Signal<'_> {
     ) -> Result<Option<Received>, Error> {
         let (instance, exclusive) = (&*self.context.instance, about.is_some());
         let mut listening = {
-            let state = &mut *self.context.enter_signals("signal")?;
+            let state = &mut *self.context.instance.enter("signal")?;
             instance.store_choices(state, false);
             let has_state = self.state.is_some() && state.choices.are_guarded;
             if let Some(omission) = state.choices.omission.filter(|_| has_state) {
@@ -336,7 +323,7 @@ impl<T> Request<T> {
 
     /// The answer of a nondeterministic role waits for its next checkpoint.
     fn prepare_answer(&self) -> Result<(), Error> {
-        self.context.enter_signals("signal")?.checkpoint_due |= self.context.saves_every_round;
+        self.context.instance.enter("signal")?.checkpoint_due |= self.context.saves_every_round;
         Ok(())
     }
 }

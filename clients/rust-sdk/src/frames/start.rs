@@ -24,9 +24,6 @@ pub(crate) struct Start {
     pub(crate) replica: Option<usize>,
     #[serde(default)]
     pub(crate) workflow: String,
-    /// Whether the agent accepts the frames about signals.
-    #[serde(default)]
-    pub(crate) signals: bool,
     #[serde(default)]
     pub(crate) public_url: String,
     #[serde(default)]
@@ -51,8 +48,8 @@ impl Start {
         self.ledger.as_ref().is_some_and(|ledger| ledger.stops)
     }
 
-    pub(crate) fn priority(&self) -> Option<i32> {
-        self.ledger.as_ref()?.priority
+    pub(crate) fn priority(&self) -> i32 {
+        self.ledger.as_ref().map_or(0, |ledger| ledger.priority)
     }
 
     pub(crate) fn takes_signatures(&self) -> bool {
@@ -62,7 +59,6 @@ impl Start {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-#[expect(clippy::struct_excessive_bools, reason = "the keys of a frame")]
 pub(crate) struct Ledger {
     /// Whether the agent accepts `expect`, `unread` and `straggling`.
     pub(crate) extended: bool,
@@ -73,16 +69,12 @@ pub(crate) struct Ledger {
     pub(crate) uuids: UuidInfo,
     nondeterministic: bool,
     stops: bool,
-    /// Whether a `callback` may have a `link`.
-    pub(crate) links: bool,
-    pub(crate) posts: bool,
-    pub(crate) heartbeats: bool,
-    /// That of the session. Set from feature level 11 on.
-    priority: Option<i32>,
+    /// That of the session.
+    priority: i32,
     /// Set from feature level 8 on.
     matching: Option<Matching>,
     /// Identifies the session in `late`.
-    pub(crate) reference: Option<u64>,
+    pub(crate) reference: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]

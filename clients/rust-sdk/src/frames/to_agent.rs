@@ -162,9 +162,6 @@ pub(crate) enum ToAgent {
     Log {
         level: String,
         text: String,
-        /// The key of a step whose late success is compensated. Only below feature level 8.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        undone: Option<String>,
     },
     Drawn {
         number: u64,

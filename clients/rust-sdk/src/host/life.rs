@@ -45,11 +45,7 @@ pub(super) async fn live(
     instance.state().requests.pauses_on_change = role.pauses_on_change;
     let has_matching = instance.start.matching().is_some();
     instance.state().setup.is_enabled = has_matching && !role.may_diverge && !instance.start.stopping;
-    instance.state().requests.child_priority = instance.start.priority().filter(|_| role.inherits_priority);
-    if role.inherits_priority && instance.start.priority().is_none() {
-        instance
-            .log("warning", "`inherit_priority` has no effect below feature level 11; upgrade all nodes and agents");
-    }
+    instance.state().requests.child_priority = role.inherits_priority.then(|| instance.start.priority());
     let returned = panics::catch(play(&instance, &role, input, past)).await;
     instance.state().leave_prologue().map_err(|error| error.to_string())?;
     instance.send_checkpoint(&mut instance.state());

@@ -60,7 +60,6 @@ pub(crate) struct Attempt {
     pub(crate) has_read_key: Arc<AtomicBool>,
     pub(crate) pulse: Heartbeat,
     /// Shared by the attempts of an instance, so that it warns once.
-    pub(crate) has_dropped_heartbeat: Arc<AtomicBool>,
     /// Likewise, for the warning that a retry has waited beyond the grace period.
     pub(crate) has_overdue_retry: Arc<AtomicBool>,
     pub(crate) beginning: Beginning,
@@ -206,12 +205,7 @@ impl Attempt {
 
     fn send_heartbeat(&self) {
         let Some(json) = self.pulse.0.borrow().clone() else { return };
-        if self.identity.start.ledger.as_ref().is_some_and(|ledger| ledger.heartbeats) {
-            self.current_port().write(ToAgent::Heartbeat { request: self.request, json });
-        } else if !self.has_dropped_heartbeat.swap(true, Ordering::Relaxed) {
-            let text = "a heartbeat saves no progress below feature level 10; upgrade all nodes and agents".to_owned();
-            self.current_port().write(ToAgent::Log { level: "warning".to_owned(), text, undone: None });
-        }
+        self.current_port().write(ToAgent::Heartbeat { request: self.request, json });
     }
 
     /// The time until the first timeout that applies to the calling task.
@@ -414,12 +408,9 @@ impl Attempt {
             return self.warn(&format!("{text}; its effect stays"));
         }
         self.warn(&text);
-        let Some(reference) = start.ledger.as_ref().and_then(|ledger| ledger.reference) else {
-            return self.undo_alone(result, abandoned).await;
-        };
         let success = LateSuccess {
             id: late::next_id(),
-            reference,
+            reference: start.ledger.as_ref().map_or(0, |ledger| ledger.reference),
             role: start.role.clone(),
             key: key.clone(),
             name: name.clone(),
@@ -436,34 +427,20 @@ impl Attempt {
         let described =
             Payload { content_type: result.content_type.clone() + &self.undo_description, ..result.clone() };
         late::report(&self.port, self.grant.as_deref(), success, described, |execution| {
-            self.undo(result.clone(), "", execution)
+            self.undo(result.clone(), execution)
         })
         .await;
     }
 
-    /// Below feature level 8, the agent only learns that the step needs a new idempotency key.
-    async fn undo_alone(&self, result: Payload, abandoned: bool) {
-        // Without the lease, another worker may already rely on the effect.
-        if self.grant.as_ref().is_some_and(|grant| !grant.has_lease()) {
-            return;
-        }
-        let suffix = if abandoned { "" } else { "/late" };
-        if let Some(error) = self.undo(result, suffix, self.identity.execution.clone()).await {
-            return self.warn(&format!("could not be compensated: {error}"));
-        }
-        let text = format!("step `{}` was compensated", self.plan.name);
-        self.port.write(ToAgent::Log { level: "info".to_owned(), text, undone: Some(self.plan.key.clone()) });
-    }
-
     /// Returns the error of the compensation.
-    async fn undo(&self, result: Payload, suffix: &str, execution: String) -> Option<String> {
+    async fn undo(&self, result: Payload, execution: String) -> Option<String> {
         let undo = self.plan.options.undo.as_ref()?;
         let key = self.identity.origin.as_ref().unwrap_or(&self.plan.key);
         let mut plan = Plan::clone(&self.plan);
         plan.options.nested_limits = nested_limits::NestedLimits::Allow;
         let attempt = Arc::new(Attempt {
             plan: plan.into(),
-            idempotency_key: self.identity.derive(&format!("undo/{key}{suffix}"), &execution),
+            idempotency_key: self.identity.derive(&format!("undo/{key}"), &execution),
             session_deadline: None,
             pulse: Heartbeat::default(),
             is_given_up: Arc::default(),
@@ -482,7 +459,7 @@ impl Attempt {
 
     fn warn(&self, what: &str) {
         let text = format!("step `{}` {what}", self.plan.name);
-        self.current_port().write(ToAgent::Log { level: "warning".to_owned(), text, undone: None });
+        self.current_port().write(ToAgent::Log { level: "warning".to_owned(), text });
     }
 
     async fn failure(&self, miss: Miss, is_lookup: bool) -> Failure {

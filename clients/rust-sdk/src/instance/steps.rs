@@ -320,7 +320,6 @@ impl Steps {
             idempotency_key,
             has_read_key: Arc::default(),
             pulse: Heartbeat(watch::Sender::new(run.heartbeat)),
-            has_dropped_heartbeat: Arc::clone(&instance.has_dropped_heartbeat),
             has_overdue_retry: Arc::clone(&instance.has_overdue_retry),
             beginning,
             undo_description,

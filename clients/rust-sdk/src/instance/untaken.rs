@@ -30,7 +30,7 @@ impl Untaken {
                 "step `{key}` succeeded beside a call that then failed, so `try_join!` may have dropped its result; if the role \
                  uses that result, give the step `.always_taken()`"
             );
-            port.write(ToAgent::Log { level: "warning".to_owned(), text, undone: None });
+            port.write(ToAgent::Log { level: "warning".to_owned(), text });
             port.write(ToAgent::Unreceived { key, untaken: true });
         }
     }

@@ -87,8 +87,6 @@ impl<'a> Agents<'a> {
                     break;
                 }
                 Ok(()) => {}
-                // A new cluster raises its feature level when its nodes have met.
-                Err(error) if error.code() == "LEVEL" && began.elapsed() < limit => {}
                 Err(error) if waits && error.kind() == ErrorKind::Unavailable => {
                     agents.note(&error);
                     began = Instant::now();

@@ -32,5 +32,5 @@ pub fn check_limit(step: &str, limit: &str) {
          hint: run `{step}` with `Context::run`, or give `{outer}` the limit `{limit}`, so that it counts as one call"
     );
     assert!(options.nested_limits == NestedLimits::Warn, "{text}");
-    attempt.port.write(ToAgent::Log { level: "warning".to_owned(), text, undone: None });
+    attempt.port.write(ToAgent::Log { level: "warning".to_owned(), text });
 }

@@ -23,10 +23,6 @@ impl Memos {
         Memos { port: matching.map(|_| port.clone()), values, difference: None }
     }
 
-    pub(crate) fn is_supported(&self) -> bool {
-        self.port.is_some()
-    }
-
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str)
     }

@@ -47,7 +47,7 @@ pub(crate) fn check<T: Decode>(what: impl Display, payload: &Payload) {
                 shortened(lost, PATH_BYTES)
             );
             let text = format!("{what} has an unknown field: {reading}, which is wrong if that is a rename");
-            port.write(ToAgent::Log { level: "warning".to_owned(), text, undone: None });
+            port.write(ToAgent::Log { level: "warning".to_owned(), text });
         }
         if pair.is_some() || payload.data.len() > CHEAP_BYTES {
             settled.borrow_mut().insert(what);
