@@ -65,10 +65,13 @@ pub enum Fault {
     KillAttached,
     /// One attached worker is paused.
     PauseAttached,
+    /// Large sessions start until the nodes' disks or memory are short, while nodes are killed. Then they are deleted.
+    Exhaustion,
 }
 
 impl Fault {
-    /// All faults. Their order decides a seed's schedule, and so which of them the minute of `make jepsen` has.
+    /// The faults of `all`, without the long [`Fault::Exhaustion`]. Their order decides a seed's schedule, and so which of them the minute of
+    /// `make jepsen` has.
     pub const ALL: [Fault; 30] = [
         Fault::Halves,
         Fault::MajorityRing,
@@ -101,6 +104,15 @@ impl Fault {
         Fault::Membership,
         Fault::TransferLeader,
     ];
+
+    /// The fault with this name.
+    pub fn named(name: &str) -> Option<Fault> {
+        Fault::known().find(|fault| fault.name() == name)
+    }
+
+    fn known() -> impl Iterator<Item = Fault> {
+        Fault::ALL.into_iter().chain([Fault::Exhaustion])
+    }
 
     /// The fault's name in `--faults`.
     pub fn name(self) -> &'static str {
@@ -135,6 +147,7 @@ impl Fault {
             Fault::AttachedRelay => "attached-relay",
             Fault::KillAttached => "kill-attached",
             Fault::PauseAttached => "pause-attached",
+            Fault::Exhaustion => "exhaustion",
         }
     }
 
@@ -169,7 +182,7 @@ impl Fault {
 
     /// Whether a majority of the nodes stays up and connected throughout, so that there must be progress.
     pub fn leaves_majority(self) -> bool {
-        !matches!(self, Fault::Loss | Fault::KillAll | Fault::KillRandom | Fault::Wipe)
+        !matches!(self, Fault::Loss | Fault::KillAll | Fault::KillRandom | Fault::Wipe | Fault::Exhaustion)
     }
 
     /// The kind of disk that agents need for this fault.
@@ -180,7 +193,7 @@ impl Fault {
     /// The kind of disk that nodes need for this fault.
     pub fn disk(self) -> Disk {
         match self {
-            Fault::DiskFull => Disk::Small,
+            Fault::DiskFull | Fault::Exhaustion => Disk::Small,
             Fault::DiskFreeze | Fault::PowerLoss => Disk::Loop,
             _ => Disk::Any,
         }
@@ -213,9 +226,8 @@ pub fn parse(list: &str) -> Result<Vec<Fault>, String> {
     }
     list.split(',')
         .map(|name| {
-            let known = Fault::ALL.into_iter().find(|fault| fault.name() == name.trim());
-            known.ok_or_else(|| {
-                let names: Vec<_> = Fault::ALL.iter().map(|fault| fault.name()).collect();
+            Fault::named(name.trim()).ok_or_else(|| {
+                let names: Vec<_> = Fault::known().map(Fault::name).collect();
                 format!("unknown fault `{name}`; valid values: all, none, {}", names.join(", "))
             })
         })

@@ -9,6 +9,7 @@ pub mod cuts;
 pub mod delay;
 pub mod disk;
 pub mod enter;
+mod exhaustion;
 mod membership;
 pub mod nemesis;
 pub mod net;

@@ -109,7 +109,7 @@ pub fn read(text: &str) -> Result<Vec<PlannedFault>, String> {
             let malformed = || format!("invalid line `{line}`; expected: begin-ms length-ms fault draw");
             let [at, lasts, name, draw]: [&str; 4] =
                 line.split_whitespace().collect::<Vec<_>>().try_into().map_err(|_| malformed())?;
-            let fault = Fault::ALL.into_iter().find(|fault| fault.name() == name).ok_or_else(malformed)?;
+            let fault = Fault::named(name).ok_or_else(malformed)?;
             let millis = |text: &str| text.parse().map(Duration::from_millis).map_err(|_| malformed());
             Ok(PlannedFault {
                 at: millis(at)?,

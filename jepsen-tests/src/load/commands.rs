@@ -230,6 +230,8 @@ fn heard(answer: Result<Answer, ClientError>, changes: bool) -> Result<Outcome<A
         Err(ClientError::Refused { reason, .. }) if ["LIMIT", "DISK_FULL", "OVERLOADED"].contains(&reason.as_str()) => {
             Ok(Outcome::Failed)
         }
+        // The leader checks that the name is unused first, so no earlier attempt has taken effect.
+        Err(ClientError::Refused { reason, .. }) if super::is_shortage(&reason) => Ok(Outcome::Failed),
         Err(error) => Err(error).context("a client received an unexpected response"),
     }
 }

@@ -107,7 +107,9 @@ impl Sessions {
                     // An earlier attempt with an unknown outcome started the session, which has since ended.
                     Err(ClientError::Refused { reason, .. }) if reason == "NAME_TAKEN" => break,
                     // The leader lacks capacity; retry until it, or its successor, has some.
-                    Err(ClientError::Refused { reason, .. }) if reason == "DISK_FULL" || reason == "OVERLOADED" => {
+                    Err(ClientError::Refused { reason, .. })
+                        if reason == "DISK_FULL" || reason == "OVERLOADED" || super::is_shortage(&reason) =>
+                    {
                         sleep(POLL_INTERVAL).await;
                     }
                     Err(ClientError::NoLeader { .. } | ClientError::OutcomeUnknown { .. }) => {

@@ -103,7 +103,8 @@ pub fn pairs(fault: Fault, hosts: Hosts, dice: &mut SeededRng) -> Option<(Vec<(u
         | Fault::AttachedCut
         | Fault::AttachedRelay
         | Fault::KillAttached
-        | Fault::PauseAttached => return None,
+        | Fault::PauseAttached
+        | Fault::Exhaustion => return None,
     };
     Some(found)
 }

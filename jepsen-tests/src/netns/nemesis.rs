@@ -18,7 +18,7 @@ use super::net::{self, LOSS_PERCENT};
 use super::process::{self, find, thread_states};
 use super::site::{Cluster, Member};
 use super::upgrade::{self, Upgrade};
-use super::{attached, membership};
+use super::{attached, exhaustion, membership};
 use crate::checkers::stalls::End;
 use crate::faults::Fault;
 use crate::run::{ClusterAccess, FaultOutcome, Testbed};
@@ -144,6 +144,7 @@ impl Nemesis {
             Fault::KillAgent => restart(&self.site.agents[dice.below(self.site.agents.len())]),
             Fault::KillWorker => kill_workers(dice).await,
             Fault::DiskFull => fill(node, planned.lasts).await,
+            Fault::Exhaustion => exhaustion::exhaust(&self.site, dice).await,
             Fault::DiskFreeze => freeze(node, planned.lasts).await,
             Fault::PowerLoss => cut_power(node),
             Fault::AgentPower => cut_power(&self.site.agents[dice.below(self.site.agents.len())]),

@@ -143,7 +143,7 @@ fn acknowledged_changes(operations: &[NameOperation]) -> Vec<u64> {
 
 /// The time span of a fault, if it had an effect and left a connected majority, which must then make progress.
 fn connected(bite: &FaultRecord) -> Option<Span> {
-    let fault = Fault::ALL.into_iter().find(|fault| fault.name() == bite.fault)?;
+    let fault = Fault::named(&bite.fault)?;
     let span = Span { fault: bite.fault.clone(), from: bite.from, to: bite.to };
     (fault.leaves_majority() && bite.effect.is_some()).then_some(span)
 }

@@ -67,6 +67,8 @@ impl Revision {
     /// The app that the child sessions run.
     pub const RECEIPTS: Revision =
         Revision { app: "receipts", is_nondeterministic: false, varies: false, is_spread: false };
+    /// Orders that only take space, and that no checker reads.
+    pub const FILLERS: Revision = Revision { app: "fillers", ..Revision::RECEIPTS };
     const ORDERS: [Revision; 6] = [
         Revision { app: "orders", is_nondeterministic: false, varies: false, is_spread: false },
         Revision { app: "spread-orders", is_nondeterministic: false, varies: false, is_spread: true },
@@ -117,7 +119,7 @@ impl Workers {
     }
 
     /// `None` for attached workers, which register their app themselves.
-    pub(super) fn deploy_request(&self, revision: Revision) -> Option<v1::DeployRequest> {
+    pub(crate) fn deploy_request(&self, revision: Revision) -> Option<v1::DeployRequest> {
         let (program, directory) = match self {
             Workers::Processes { program, directory } => (program.to_string_lossy(), directory.to_string_lossy()),
             Workers::Models => ("model".into(), "/".into()),
