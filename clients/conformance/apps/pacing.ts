@@ -1,4 +1,4 @@
-/** Steps that name their retry delay, and children that get their parent's priority. ../README.md describes the app. */
+/** Steps that name their retry delay, and children that get their parent's priority. See `apps/pacing.py`. */
 
 import { App, type Attempt, type Context, RetryAfter, TerminalError } from "rekindle";
 

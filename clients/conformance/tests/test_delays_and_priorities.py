@@ -1,4 +1,4 @@
-"""Retry delays that a step names, and priorities of children. ../README.md describes the app."""
+"""Retry delays that a step names, and priorities of children. See `apps/pacing.py`."""
 
 import time
 from pathlib import Path
