@@ -12,6 +12,7 @@ pub(crate) mod corruption;
 pub(crate) mod data_dir;
 mod encrypted;
 pub(crate) mod free_space;
+pub(crate) mod history_keys;
 pub(crate) mod records;
 mod removal;
 mod renewal;

@@ -19,8 +19,8 @@ use bytes::Bytes;
 use rekindle_statemachine::apps::offloading::is_record_key;
 
 use super::corruption::is_damage;
+use super::history_keys::{PREFIX, RECORD_LIST, TABLE, on_disk};
 use super::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
-use crate::state::history_buffer::{PREFIX, RECORD_LIST, TABLE, on_disk};
 
 /// Records are chunked once this key exists. Releases before feature level 12 cannot read them.
 const ENABLED_KEY: &[u8] = b"chunked";

@@ -11,10 +11,10 @@ use rand::{RngExt, SeedableRng};
 use rekindle_statemachine::ids::NodeId;
 
 use super::free_space::Limits;
+use super::history_keys::{TABLE, listed_op, on_disk, op};
 use super::records::{RecordDisk, enable_chunks};
 use super::rocks::{Mode, RocksDisk};
 use super::*;
-use crate::state::history_buffer::{TABLE, listed_op, on_disk, op};
 
 type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 
