@@ -271,7 +271,11 @@ impl Disk for RenewableDisk {
 
     fn scrub(&self, spans: &[Span]) -> io::Result<bool> {
         let Ok(_maintenance) = self.databases.maintenance.try_lock() else { return Ok(false) };
-        self.databases.readable()?.scrub(spans)
+        let current = lock(&self.databases.current);
+        // A compaction would meet the damage again, and stop the writes. The copier may not have its lock yet.
+        let Some(disk) = current.disk.clone().filter(|_| !current.is_held) else { return Ok(false) };
+        drop(current);
+        disk.scrub(spans)
     }
 
     fn hash_key(&self) -> Option<[u8; 32]> {
