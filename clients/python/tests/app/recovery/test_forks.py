@@ -210,14 +210,14 @@ def test_a_callback_is_borrowed_only_with_its_answer(client, tmp_path):
     with pytest.raises(rekindle.InvalidRequest, match=r"a callback whose URL.*would repeat step `mail`"):
         original.fork(step="after")
     original.send("callback", "original", question=first)
-    assert result(original) == result(original.fork(step="after"))
+    assert result(original) == result(original.fork(step="after", keep=["callback"]))
 
     for step in ("mail", "look"):
         fork = original.fork(f"invoice-{step}", step=step)
         fork.send("callback", step, question=question(fork))
         path, answer = result(fork)
         assert answer == step and f"/{fork.id}/" in path
-        assert result(fork.fork(step="after")) == [path, answer]
+        assert result(fork.fork(step="after", keep=["callback"])) == [path, answer]
     assert len({path.rpartition("/")[2] for path in effects(tmp_path, "mail")}) == 3
 
 
