@@ -110,6 +110,25 @@ fn queue_matched(
     Ok(())
 }
 
+fn check_lengths(request: &FromWorker) -> Result<(), Violation> {
+    match request {
+        FromWorker::Step { key, name, .. } | FromWorker::Call { key, name, .. }
+            if key.len().max(name.len()) > limits::KEY_BYTES =>
+        {
+            Err(long_key())
+        }
+        FromWorker::Sleep { key, .. } | FromWorker::Listen { key, .. } if key.len() > limits::KEY_BYTES => {
+            Err(long_key())
+        }
+        FromWorker::Call { sizes, .. }
+            if sizes.keys().map(|family| family.len() + 1).sum::<usize>() > limits::KEY_BYTES =>
+        {
+            Err(long_sizes())
+        }
+        _ => Ok(()),
+    }
+}
+
 fn queue(
     (track, instance): (&Track, &mut Instance),
     env: &Env,
@@ -117,20 +136,8 @@ fn queue(
     (request, input): (FromWorker, Payload),
     assigned: Option<String>,
 ) -> Result<(), Violation> {
+    check_lengths(&request)?;
     match request {
-        FromWorker::Step { key, name, .. } | FromWorker::Call { key, name, .. }
-            if key.len().max(name.len()) > limits::KEY_BYTES =>
-        {
-            return Err(long_key());
-        }
-        FromWorker::Sleep { key, .. } | FromWorker::Listen { key, .. } if key.len() > limits::KEY_BYTES => {
-            return Err(long_key());
-        }
-        FromWorker::Call { sizes, .. }
-            if sizes.keys().map(|family| family.len() + 1).sum::<usize>() > limits::KEY_BYTES =>
-        {
-            return Err(long_sizes());
-        }
         listen @ FromWorker::Listen { .. } => signals::accept(instance, env, listen, input)?,
         FromWorker::Receive { request, from, take } => {
             instance.receives.push(Receive::new(&env.network, request, from.as_deref(), take)?);

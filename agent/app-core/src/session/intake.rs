@@ -134,7 +134,7 @@ fn accept_stop(
     env: &Env,
     (reporter, calls): (&mut Reporter, &mut CallLog),
     header: FromWorker,
-) -> Result<(), Violation> {
+) {
     match header {
         FromWorker::Abandon { key, attempt, grace_ms, interrupted, repeated } if key.len() <= limits::KEY_BYTES => {
             abandonment::abandon(
@@ -161,7 +161,6 @@ fn accept_stop(
         FromWorker::Stopped => stopping::confirm(role, track, env, reporter, calls),
         _ => {}
     }
-    Ok(())
 }
 
 /// Names an effect whose request has crossed `cancel`. It may be the start of a cleanup, which only the role's author can tell.
@@ -261,7 +260,8 @@ fn dispatch(
         | FromWorker::Rejoin { .. }
         | FromWorker::Omitted { .. }
         | FromWorker::Stopped => {
-            return accept_stop(role, track, env, (reporter, calls), header);
+            accept_stop(role, track, env, (reporter, calls), header);
+            return Ok(());
         }
         FromWorker::Elapse { timers, seen, optional } => {
             return native_timers::accept(instance, DueTimers { timers, seen, is_optional: optional });

@@ -344,7 +344,7 @@ async fn parents(client: &Client, finished: impl Iterator<Item = &v1::AppSession
     let parent = |(session, children): (String, BTreeSet<String>)| {
         let words: Vec<String> = flags("--step", &children).chain(flags("--confirm", &children)).collect();
         let command = format!("rekindle session repair {}", with_flags(&positional(&session), &words.join(" ")));
-        Parent { command, session, children }
+        Parent { session, children, command }
     };
     Ok(children_of.into_iter().map(parent).collect())
 }
