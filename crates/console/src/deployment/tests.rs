@@ -110,7 +110,7 @@ fn numbers_in_the_environment_and_the_command_stay_as_written() {
 fn errors_suggest_a_fix_and_stay_short() {
     for (keys, remedy) in [
         ("stall_timeout = 30", "\"30s\""),
-        ("stall_timeout = \"5M\"", "`5m`"),
+        ("stall_timeout = \"5M\"", "write `m` for minutes"),
         ("memory = 512", "\"512MiB\""),
         ("open_files = \"64\"", "without quotes"),
         ("standby = 17", "at most 16"),
