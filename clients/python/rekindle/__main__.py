@@ -232,8 +232,6 @@ def _json(option: str, text: str | None) -> object:
         if path is not None:
             with open(path, "rb") as file:
                 text = decode_text(file.read())
-            if not text:
-                raise ValueError("it is empty")
         return JsonText(text) if text and json.loads(text) is not None else None
     except OSError as error:
         raise PayloadError(f"{option}: cannot read {path}: {error.strerror}") from None
