@@ -75,7 +75,8 @@ export class Prelude {
   note(site: string | undefined, value: unknown, limit = REMEMBERED_VALUES): void {
     if (site === undefined || this.isRepeating) return;
     if (!this.#isFirstRound) {
-      this.values.delete(site);
+      // A restored role would take the values of any site that overlaps this one.
+      for (const other of this.values.keys()) if (overlaps(site, other)) this.values.delete(other);
       this.onExclusion();
     } else if (this.values.has(site) || this.values.size < REMEMBERED_SITES) {
       this.values.set(site, [...(this.values.get(site) ?? []), value].slice(0, limit));
