@@ -69,7 +69,7 @@ class _WorkflowTour(AppTour):
         self.note("session result first")
         self.call("POST", f"/callbacks/first/{_CALLBACK_TOKEN}", 1, label="used")
         self.note("session show first --steps")
-        self.note("session fork first --as second --step quote")
+        self.note("session fork first --as second --step quote", "--keep=add", "--keep=callback")
         self.note("session start --app desk.booking --session first --signal add=1")
         self.note("session start --app desk.booking --session first --signal add=1 --reuse finished")
 
@@ -83,7 +83,7 @@ class _WorkflowTour(AppTour):
         for route in ("/sessions/web", "/sessions/web/query", "/sessions/web/timeline", "/sessions?search=web"):
             self.call("GET", route)
         self.call("POST", "/sessions/web/rewind", {"step": "quote", "dry_run": True})
-        self.call("POST", "/sessions/web/fork", {"id": "copy", "role": "booking", "step": "quote"})
+        self.call("POST", "/sessions/web/fork", {"id": "copy", "role": "booking", "step": "quote", "keep": ["add", "x"]})
         self.call("POST", "/sessions/web/send", {"name": "approve", "question": 99}, label="stale")
         self.call("POST", "/sessions/web/send", {"name": "approve", "payload": True, "question": number})
 

@@ -56,7 +56,8 @@ class Peer:
 
     def start(self, body=b"", content_type=""):
         identity = {"session": "s", "generation": 1, "role": "flow", "workflow": "flow", "incarnation": 1}
-        self.send(1, body, type="start", seed="00", now=0, content_type=content_type, **identity)
+        ledger = {"matching": {}, "reference": 1, "priority": 0}
+        self.send(1, body, type="start", seed="00", now=0, content_type=content_type, ledger=ledger, **identity)
 
     def run_step(self, **fields):
         self.start()

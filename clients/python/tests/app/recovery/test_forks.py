@@ -158,9 +158,9 @@ def fail_with_cancelled_child(client, workflow, place):
 
 def test_a_cancelled_child_with_an_effect_starts_again_and_is_named(cluster, client, tmp_path):
     original, child = fail_with_cancelled_child(client, "trips.journey", tmp_path)
-    assert fates(plan_of(cluster, original, "--step=pay")) == {child.id: "uncompensated", "pay": "repeated"}
+    assert fates(plan_of(cluster, original, "--step=pay")) == {child.id: "uncompensated", "pay": "repeated", "depart": "undecided"}
 
-    fork = original.fork(step="pay")
+    fork = original.fork(step="pay", keep=["depart"])
     child_of(client, fork).send("confirm", "granted")
     with pytest.warns(rekindle.OrphanedStepsWarning):
         assert result(fork) == "granted"
@@ -172,17 +172,17 @@ def test_an_app_that_pauses_on_orphans_must_name_the_cancelled_child(client, tmp
     original, child = fail_with_cancelled_child(client, "trips.careful_journey", tmp_path)
     with pytest.raises(rekindle.InvalidRequest, match="would repeat child"):
         original.fork(step="pay")
-    assert end(original.fork(step=child.id)) == "completed"
+    assert end(original.fork(step=child.id, keep=["depart"])) == "completed"
 
 
 def test_forks_of_a_finished_session_replay_its_id_and_get_its_signals(client):
     original = client.start("trips", id="tour-a")
     original.send("tip", 5)
     result(original)
-    fork = original.fork("tour-b", step="two")
+    fork = original.fork("tour-b", step="two", keep=["tip"])
     assert result(fork) == ["tour-b", "tour-b", 5, *[["tour-a", "tour-b"]] * 2]
-    assert result(fork.fork("tour-c", step="three")) == ["tour-b", "tour-c", 5, *[["tour-a", "tour-b"]] * 2]
-    assert result(fork.fork("tour-d", step="one")) == ["tour-d", "tour-d", 5, *[["tour-d", "tour-d"]] * 2]
+    assert result(fork.fork("tour-c", step="three", keep=["tip"])) == ["tour-b", "tour-c", 5, *[["tour-a", "tour-b"]] * 2]
+    assert result(fork.fork("tour-d", step="one", keep=["tip"])) == ["tour-d", "tour-d", 5, *[["tour-d", "tour-d"]] * 2]
 
 
 def test_an_approval_counts_in_a_fork_only_if_the_operator_keeps_it(cluster, client, tmp_path):
@@ -229,8 +229,8 @@ def test_kept_checkpoints_let_a_fork_begin_in_an_earlier_round(cluster, client, 
     receipts = result(original)
 
     plan = plan_of(cluster, original, "--step", "1/step/book/1")
-    assert [step["key"] for step in plan["steps"]] == ["1/step/book/1", "2/step/book/1"]
-    forked = result(original.fork(step="1/step/book/1"))
+    assert [step["key"] for step in plan["steps"] if step["name"] == "book"] == ["1/step/book/1", "2/step/book/1"]
+    forked = result(original.fork(step="1/step/book/1", keep=["next"]))
     assert [receipt[0] for receipt in forked] == list("abc") and set(forked) & set(receipts) == {receipts[0]}
     with pytest.raises(rekindle.InvalidRequest, match="no step"):
         original.fork(step="0/step/book/1")

@@ -1,12 +1,15 @@
 """Steps are compensated although no replay reaches them, because the runtime took a branch for their role."""
 
 import asyncio
+import marshal
 from functools import partial
+from importlib.util import MAGIC_NUMBER
 
 import pytest
 
 import rekindle
 from rekindle import testing
+from rekindle.codecs import exact
 
 effects = []
 
@@ -100,16 +103,17 @@ def test_a_session_that_completes_compensates_nothing(tmp_path, branch):
     assert "w1" in effects and not any(effect.startswith("undo") for effect in effects)
 
 
-def test_a_local_function_is_described_with_its_closure():
+def test_a_local_function_that_release_0_3_has_described_still_runs():
     from rekindle.worker import undo as descriptions
 
-    def make(prefix):
-        def inner(name, *, mark="!"):
-            return prefix + name + mark
+    prefix = "changed "
 
-        return partial(lambda name, suffix="?": inner(name) + suffix, suffix=".")
+    def inner(name, suffix="?", *, mark="!"):
+        return prefix + name + mark + suffix
 
-    content_type, parts = descriptions.attach(("inner", [b"value"]), make("undo "), (1,), {"key": 2})
+    stored = descriptions.LocalFunction(__name__, MAGIC_NUMBER, marshal.dumps(inner.__code__), ("?",), {"mark": "!"}, ["undo "])
+    encoded = exact.encode((partial(stored, suffix="."), (1,), {"key": 2}))
+    content_type, parts = descriptions.attach_encoded(("inner", [b"value"]), encoded)
     inner_type, body, description = descriptions.detach(content_type, b"".join(parts))
     function, arguments, keywords = descriptions.decode(description)
     assert (inner_type, body, arguments, keywords) == ("inner", b"value", (1,), {"key": 2})
