@@ -310,7 +310,7 @@ def test_hosted_sessions_are_upgraded_as_the_check_says_and_forks_keep_their_pat
 
     for place, is_vetted in [("asking", False), ("reading", True)]:
         fork = f"hosted-fork-{place}"
-        cluster.cli("session", "fork", f"hosted-{place}-yes-0", "--as", fork, "--role", "editor")
+        cluster.cli("session", "fork", f"hosted-{place}-yes-0", "--as", fork, "--role", "editor", "--keep", "continue")
         client.session(fork).signal("owner", "yes")
         assert client.session(fork).result(TIMEOUT) == ["yes", is_vetted, "patched"]
 
