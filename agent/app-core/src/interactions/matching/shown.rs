@@ -277,7 +277,10 @@ impl Comparison<'_> {
         let memo = self.memo(&format!("{SHOWN_MEMO}{id}")).or_else(|| self.memo(&shared_key(id)))?;
         let (its_id, stamp, build, digest, preview): (String, (String, usize, usize), u64, u64, String) =
             serde_json::from_str(&memo.value).ok()?;
-        let (is_current, is_own) = (stamp == self.stamp(), build == self.build());
+        // The trial of a repair has a shorter journal under the same execution.
+        let is_past_journal = self.instance.shown.replay_end.is_some_and(|end| memo.position > Some(end));
+        let is_current = stamp == self.stamp() && !is_past_journal;
+        let is_own = build == self.build();
         let (is_binding, is_of_other_code) = (is_current && is_own, is_current && !is_own);
         (its_id == id).then_some(Record { position: memo.position?, is_binding, is_of_other_code, digest, preview })
     }
