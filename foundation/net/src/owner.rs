@@ -16,7 +16,7 @@ pub fn is_enforceable(address: SocketAddr) -> bool {
 }
 
 /// Whether the local connection from `from` to `to` belongs to this process's user, or to root, which has full access anyway.
-/// `None` if the client has already closed it, so that it belongs to no user.
-pub fn is_from_owner(from: SocketAddr, to: SocketAddr) -> Option<bool> {
-    connection_owner(from, to).map(|user| [0, rekindle_os::user_id()].contains(&user))
+pub fn is_from_owner(from: SocketAddr, to: SocketAddr) -> bool {
+    knows_connection_owners()
+        && connection_owner(from, to).is_some_and(|user| [0, rekindle_os::user_id()].contains(&user))
 }

@@ -109,12 +109,9 @@ impl Acceptor {
                                 "the connection limit is reached: unauthenticated connections are closed first"
                             );
                         }
-                        let is_owner = || owner::is_from_owner(from, stream.local_addr().ok()?);
-                        let is_admitted = if self.bounds.is_owner_only { is_owner() } else { Some(true) };
-                        // A client that has given up its call is no intruder, and reads no answer.
-                        let Some(is_admitted) = is_admitted else { continue };
-                        let connection = Connection::new(stream, slot, self.bounds.handshake, cut);
-                        return Connection { is_foreign: !is_admitted, ..connection };
+                        let is_foreign = self.bounds.is_owner_only
+                            && !stream.local_addr().is_ok_and(|to| owner::is_from_owner(from, to));
+                        return Connection { is_foreign, ..Connection::new(stream, slot, self.bounds.handshake, cut) };
                     }
                     drop(stream);
                     let most = self.bounds.connections;
