@@ -108,7 +108,10 @@ async fn a_flood_of_forged_messages_logs_one_line_per_kind_and_does_no_harm() {
         assert!((1..=most).contains(&told), "{kind}: {told} lines\n{log}");
     }
     for other in (0..NODES).filter(|other| *other != leader) {
-        assert!(!site.node_log(other).contains("rejected a"), "{}", site.node_log(other));
+        let log = site.node_log(other);
+        // A call that a peer gives up before it is accepted has no owner, and is logged as another user's.
+        let mut lines = log.lines().filter(|line| !line.contains("another user of this machine"));
+        assert!(!lines.any(|line| line.contains("rejected a")), "{log}");
     }
     site.all_run();
     // Nothing was stored: all nodes restart, reject the messages again, and keep working.
