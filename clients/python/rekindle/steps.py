@@ -145,8 +145,8 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
 @contextlib.contextmanager
 def _plain_call(function: Callable[..., Any], name: str, limit: str | None) -> Iterator[None]:
     attempt = current_attempt.get()
-    if attempt is not None and limit is not None:
-        nested_limits.check(attempt.call, name, limit)
+    if limit is not None:
+        nested_limits.check(name, limit)
     if attempt is not None and (mocks := attempt.call.run.resources.mocks) is not None:
         mocks.check_nested(attempt.call, function, name)
     if attempt is not None or direct_call.get() is not None:

@@ -2,25 +2,65 @@
 
 from __future__ import annotations
 
+import functools
 import json
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import ContextVar
+from typing import Any
 
 from ...errors import UsageError
 from ..replay.run import RoleRun
+from . import current_attempt
 from .call import Call
 
 _MEMO = "limits/nested"
 """A role that release 0.8.0 or earlier has begun lacks it, and gets only a warning."""
 
+_submitter: ContextVar[Call | None] = ContextVar("rekindle_submitter", default=None)
+"""In a thread pool's task, the step that has submitted it. Such a thread does not inherit the step's context."""
+
 
 def note_start(run: RoleRun) -> None:
     """Is called when a role starts."""
-    if run.resources.settings.get("limits") and not run.progress.is_restored and run.recorded.is_repeated(run.progress):
+    if not run.resources.settings.get("limits"):
+        return
+    _follow_thread_pools()
+    if not run.progress.is_restored and run.recorded.is_repeated(run.progress):
         run.memos.put(_MEMO, "", lasting=True)
 
 
-def check(outer: Call, step: str, limit: str) -> None:
-    """Raises `UsageError` unless the outer step has a permit of that limit, or is a compensation, which never needs one."""
-    if not outer.counts_for_limits or (outer.limit_field and json.loads(outer.limit_field.partition(":")[2])["name"] == limit):
+def _outer_call() -> Call | None:
+    attempt = current_attempt.get()
+    return _submitter.get() if attempt is None else attempt.call
+
+
+@functools.cache
+def _follow_thread_pools() -> None:
+    original = ThreadPoolExecutor.submit
+
+    def run_for(outer: Call, task: Callable[[], Any]) -> Any:
+        token = _submitter.set(outer)
+        try:
+            return task()
+        finally:
+            _submitter.reset(token)
+
+    @functools.wraps(original)
+    def submit(pool: ThreadPoolExecutor, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        if (outer := _outer_call()) is None:
+            return original(pool, function, *args, **kwargs)
+        return original(pool, run_for, outer, functools.partial(function, *args, **kwargs))
+
+    ThreadPoolExecutor.submit = submit  # type: ignore[method-assign,assignment]
+
+
+def check(step: str, limit: str) -> None:
+    """Raises `UsageError` inside a step, unless that has a permit of the limit, or is a compensation, which never needs one."""
+    outer = _outer_call()
+    if outer is None or not outer.counts_for_limits:
+        return
+    if outer.limit_field and json.loads(outer.limit_field.partition(":")[2])["name"] == limit:
         return
     problem = (
         f"step `{outer.name}` calls step `{step}`, whose limit `{limit}` cannot hold inside another step\n"

@@ -1,6 +1,7 @@
 """A test behaves as the cluster does: with mocked children, asyncio's timeouts, and limits inside steps."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import timedelta
 from unittest.mock import Mock
@@ -113,3 +114,25 @@ def test_a_limited_step_is_refused_inside_a_step_without_its_limit_but_not_in_a_
         testing.run(batch, None)
     assert calls == [-1]
     assert (testing.run(batch, "provider"), calls) == ("charged", [-1, 1])
+
+
+def charge_in_threads():
+    with ThreadPoolExecutor(2) as pool:
+        list(pool.map(charge, [1, 2]))
+
+
+@app.workflow
+async def pooled(ctx) -> None:
+    try:
+        await ctx.step("all", charge_in_threads)
+    except rekindle.UsageError as error:
+        raise rekindle.TerminalError(str(error)) from None
+
+
+def test_a_limited_step_is_refused_in_the_thread_pool_of_a_step_but_not_in_that_of_the_host():
+    calls.clear()
+    with pytest.raises(rekindle.SessionFailed, match='give `all` the option `limit="provider"`'):
+        testing.run(pooled)
+    assert not calls
+    charge_in_threads()
+    assert sorted(calls) == [1, 2]
