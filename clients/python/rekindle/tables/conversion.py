@@ -155,9 +155,11 @@ class Table:
             has_integers = all(cls in (int, type(None)) for cls in column.types)
             if is_fraction and has_integers and self.layout.delimiter != ",":
                 raise self.layout.error(line, f"column `{column.name}` holds integers, and {_two_numbers(text)}")
-            if not self._assumes_point or (has_integers and is_strict()):
-                warn = self.layout.warn_of_loss if has_integers else self.layout.warn
-                warn(line, f"the point is read as the decimal mark, but {_two_numbers(text)}")
+            # A locale that groups thousands with points does not separate cells with commas.
+            may_be_grouped = has_integers or self.layout.delimiter != ","
+            if not self._assumes_point or (may_be_grouped and is_strict()):
+                warn = self.layout.warn_of_loss if may_be_grouped else self.layout.warn
+                warn(line, f"no number shows the decimal mark, and {_two_numbers(text)}")
                 self._assumes_point = True
 
     def _cells(self, types: tuple[type, ...]) -> Iterator[tuple[int, Column, str]]:

@@ -209,7 +209,7 @@ class Layout:
         comments = list(takewhile(lambda record: record.line <= len(top), self._records(delimiter, is_strict=False)))
         if not comments or comments[0].is_header_for(rows):
             if self.header.cells[0].strip() != "#":
-                self.warn(self.header.line, f"it is read as the header, but may be a comment: {_choice(self.header, header)}")
+                self.warn_of_loss(self.header.line, f"it may be the header or a comment: {_choice(self.header, header)}")
         elif comments[-1].is_header_for(rows):
             raise self.error(comments[-1].line, f"it may be the header or a comment: {_choice(comments[-1], header)}")
         else:
@@ -223,8 +223,8 @@ class Layout:
             sample = self._sample(delimiter)
             split = [record for record in sample if record.width > 1]
             if 2 * len(split) > len(sample):
-                problem = f"it is read as the header of one column, but may be a title above {split[0].width} columns"
-                return self.warn(self.header.line, f"{problem}: {_choice(self.header, split[0])}")
+                problem = f"it may be the header of one column, or a title above {split[0].width} columns"
+                return self.warn_of_loss(self.header.line, f"{problem}: {_choice(self.header, split[0])}")
 
     def _after_header(self) -> Iterator[Record]:
         return (record for record in self._records(self.delimiter, is_strict=True) if record.line > self.header.line)

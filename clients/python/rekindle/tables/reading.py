@@ -52,7 +52,8 @@ def read_csv(
 ) -> CsvFile[T | Any]:
     """Reads a CSV file with a header, as spreadsheets save it. Iterate over the result, or give it to `App.map`.
 
-    If the file has a second plausible reading, the logger `rekindle` warns, and names the option that settles it.
+    If the file has a second plausible reading, the logger `rekindle` warns, and names the option that settles it. In a role or a
+    step, a doubt about the header's line or the decimal mark is an error instead.
 
     Args:
         path: The file.

@@ -150,6 +150,25 @@ def test_a_plausible_reading_warns_once_until_an_option_settles_it(
     assert caplog.messages == [warning]
 
 
+app = rekindle.App("tables")
+
+
+@app.workflow
+async def count_rows(ctx, job: tuple[str, bool]) -> int:
+    path, is_typed = job
+    return await ctx.step("count", lambda: len(list(rekindle.read_csv(path, Sale if is_typed else None))))
+
+
+@pytest.mark.parametrize(
+    ("content", "is_typed", "option"),
+    [("units\tdiscount\n1\t1.200", True, "decimal"), ("#a\nb\nc", False, "header"), ("Sales\na;b\n1;2", False, "header")],
+)
+def test_a_step_refuses_a_doubtful_header_or_decimal_mark(tmp_path, content, is_typed, option):
+    (tmp_path / "in.csv").write_text(content)
+    with pytest.raises(rekindle.RekindleError, match=f"in.csv, line .*`{option}="):
+        rekindle.testing.run(count_rows, (str(tmp_path / "in.csv"), is_typed))
+
+
 @pytest.mark.parametrize(
     ("content", "type", "options", "message"),
     [
