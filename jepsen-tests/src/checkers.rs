@@ -19,6 +19,17 @@ pub mod settling;
 pub mod stalls;
 pub mod upgrades;
 
+/// What a checker counts as examined, for the verdict.
+pub fn unit(checker: &str) -> &'static str {
+    match checker {
+        "linearizable" | "requests" => "operations on app sessions",
+        "log" | "order" => "starts and cancellations of app sessions",
+        "overlap" | "workers" => "runs of the roles of app sessions",
+        "sessions" => "events of the roles of app sessions",
+        _ => "observations",
+    }
+}
+
 /// The result of a checker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckResult {

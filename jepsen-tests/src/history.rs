@@ -31,7 +31,7 @@ pub struct Operation<C, A> {
     pub invoked: u64,
     /// When the client stopped waiting.
     pub returned: u64,
-    /// The index of the operation's log entry, if the response includes it.
+    /// The index of the operation's log entry, if the log shows that it has changed the object.
     pub index: Option<u64>,
 }
 

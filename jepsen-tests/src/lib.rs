@@ -1,4 +1,4 @@
-//! The fault harness: deterministic simulations, and real processes under faults with checkers that judge external
+//! The fault harness: a deterministic simulation, and real processes under faults with checkers that judge external
 //! observations.
 //!
 //! * [`history`]: client requests and responses on a single clock; also written as EDN.
@@ -9,8 +9,8 @@
 //! * [`faults`], [`schedule`]: the faults and their timing; the same seed gives the same schedule.
 //! * [`run`]: one run on real processes: in network namespaces of their own ([`netns`]), or in containers
 //!   ([`compose`]).
-//! * [`sim`], [`search`]: the state machine and the cores of agents in one simulated world, for many seeds.
-//! * [`load`]: clients, sessions of a deployment file and app sessions that run meanwhile.
+//! * [`sim`], [`search`]: real nodes and clients on simulated machines, for many seeds.
+//! * [`load`]: the clients and app sessions that run meanwhile.
 //!
 //! Invariants
 //! * a checker never turns an unknown outcome into a known one;

@@ -1,7 +1,5 @@
 //! `rekindle-jepsen`: injects faults into a cluster of real processes and checks that its guarantees hold.
 
-use std::fmt::Display;
-use std::ops::AddAssign;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -10,13 +8,11 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, Parser, Subcommand};
 use rekindle_jepsen::faults::{self, Fault};
 use rekindle_jepsen::load::apps;
-use rekindle_jepsen::load::relay::{self, WorkerArgs};
 use rekindle_jepsen::netns::upgrade::{self, Build};
 use rekindle_jepsen::netns::{self, Layout, attached, enter};
 use rekindle_jepsen::run::{self, Options};
 use rekindle_jepsen::schedule::{self, PlannedFault};
-use rekindle_jepsen::sim::nodes::{self, CaseRunner, Workload};
-use rekindle_jepsen::sim::{self, Case, Outcome};
+use rekindle_jepsen::sim::{self, Case, CaseRunner, Workload};
 use rekindle_jepsen::verdict::Verdict;
 use rekindle_jepsen::{compose, search};
 use rekindle_statemachine::features::Level;
@@ -43,9 +39,9 @@ enum Command {
     Compose(Compose),
     /// Test a rolling upgrade and a rollback under load; needs root
     Upgrade(Upgrade),
-    /// Run the deterministic simulation of the state machine and agents, once per seed
+    /// Run the deterministic simulation of the nodes, once per seed
     Sim(Sim),
-    /// Run one case of the node simulation; started by `sim --nodes`
+    /// Run one case of the simulation; started by `sim`
     #[command(hide = true)]
     One(One),
     /// Print the fault schedule of a seed, in the format of --schedule
@@ -56,9 +52,6 @@ enum Command {
         #[arg(long, default_value_t = 5)]
         nodes: usize,
     },
-    /// Run a worker of the test sessions
-    #[command(hide = true)]
-    Worker(WorkerArgs),
     /// Run a worker of the test apps
     #[command(hide = true)]
     AppWorker {
@@ -100,14 +93,14 @@ struct Sim {
     /// Comma-separated numbers of the faults to omit from a single seed
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["seeds", "duration"])]
     without: Vec<usize>,
-    /// Run this many real nodes (3 to 9) on simulated disks and networks, instead of sessions on an ideal log
-    #[arg(long, value_parser = clap::value_parser!(u8).range(3..=9))]
-    nodes: Option<u8>,
-    /// Also run app sessions on the nodes, with the agents' real engine and model workers
-    #[arg(long, requires = "nodes")]
-    apps: bool,
+    /// Number of nodes, from 3 to 9
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=9))]
+    nodes: u8,
+    /// Also run orders, with the agents' real engine and model workers
+    #[arg(long)]
+    orders: bool,
     /// Instead of the usual faults, check timers and schedules against true time through outages and wrong clocks
-    #[arg(long, requires = "nodes", conflicts_with = "apps")]
+    #[arg(long, conflicts_with = "orders")]
     clocks: bool,
     /// Number of threads
     #[arg(long, default_value_t = 2)]
@@ -125,7 +118,7 @@ struct One {
     #[arg(long)]
     traced: bool,
     #[arg(long)]
-    apps: bool,
+    orders: bool,
     #[arg(long)]
     clocks: bool,
     #[arg(long)]
@@ -205,12 +198,12 @@ struct Load {
     /// Number of clients
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(2..))]
     clients: u32,
-    /// Number of concurrent sessions
+    /// Number of concurrent relay sessions
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=200))]
     sessions: u8,
-    /// Number of concurrent app sessions, not counting their children
+    /// Number of concurrent orders, not counting their children
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=200))]
-    app_sessions: u8,
+    orders: u8,
     /// Directory for the history, logs, verdict and timeline
     #[arg(long, default_value = "target/jepsen")]
     out: PathBuf,
@@ -221,10 +214,6 @@ struct Load {
 
 fn main() -> Result<ExitCode> {
     match Cli::parse().command {
-        Command::Worker(part) => {
-            relay::play_stdio(&part)?;
-            Ok(ExitCode::SUCCESS)
-        }
         Command::AppWorker { nondeterministic } => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             Ok(runtime.block_on(apps::worker::work(nondeterministic)))
@@ -233,23 +222,12 @@ fn main() -> Result<ExitCode> {
             say(&schedule::text(&plan(&what, &known(&what, nodes)?)?));
             Ok(ExitCode::SUCCESS)
         }
-        Command::Sim(sim) => match sim.nodes {
-            None => simulate(&sim, sim::kinds(), sim::planned, sim::run),
-            Some(nodes) => {
-                let play = CaseRunner {
-                    program: std::env::current_exe()?,
-                    nodes: nodes.into(),
-                    workload: Workload::from_flags(sim.apps, sim.clocks),
-                    mutant: None,
-                };
-                simulate(&sim, play.kinds(), |case| play.planned(case), |case, traced| play.run(case, traced))
-            }
-        },
+        Command::Sim(wanted) => simulate(&wanted),
         Command::One(one) => {
             let case = Case { seed: one.seed, without: one.without.into_iter().collect() };
-            let told = nodes::one(
+            let told = sim::one(
                 &case,
-                (one.nodes, Workload::from_flags(one.apps, one.clocks)),
+                (one.nodes, Workload::from_flags(one.orders, one.clocks)),
                 one.traced,
                 one.mutant.as_deref(),
             );
@@ -299,31 +277,28 @@ fn pronounce(verdict: &Verdict) -> ExitCode {
     run::exit_code(verdict)
 }
 
-fn simulate<C>(
-    wanted: &Sim,
-    known: Vec<String>,
-    planned: impl Fn(&Case) -> Vec<(usize, String)> + Sync,
-    play: impl Fn(&Case, bool) -> Outcome<C> + Sync,
-) -> Result<ExitCode>
-where
-    C: Default + Send + Display + for<'a> AddAssign<&'a C>,
-{
-    let kinds = search::FaultFilter::read(&wanted.faults, known).map_err(anyhow::Error::msg)?;
-    let narrow = |case: &Case| kinds.narrow(case, planned(case));
+fn simulate(wanted: &Sim) -> Result<ExitCode> {
+    let runner = CaseRunner {
+        program: std::env::current_exe()?,
+        nodes: wanted.nodes.into(),
+        workload: Workload::from_flags(wanted.orders, wanted.clocks),
+        mutant: None,
+    };
+    let kinds = search::FaultFilter::read(&wanted.faults, runner.kinds()).map_err(anyhow::Error::msg)?;
+    let narrow = |case: &Case| kinds.narrow(case, runner.planned(case));
     let seeds = wanted.seeds.unwrap_or(if wanted.duration.is_some() { u64::MAX } else { 1 });
     if seeds == 1 {
         let case = narrow(&Case { seed: wanted.seed, without: wanted.without.iter().copied().collect() });
-        let holds = play(&case, false).violation.is_none();
-        say(&search::tell_with(play, &case));
+        let holds = runner.run(&case, false).violation.is_none();
+        say(&search::tell(&runner, &case));
         return Ok(ExitCode::from(u8::from(!holds)));
     }
     let within = wanted.duration.unwrap_or(Duration::MAX);
-    let found =
-        search::search_with(|case, traced| play(&narrow(case), traced), wanted.seed, seeds, wanted.threads, within);
+    let found = search::search(|case| runner.run(&narrow(case), false), wanted.seed, seeds, wanted.threads, within);
     say(&format!("{} seeds in {:.1?}: {}\n", found.seeds, found.took, found.coverage));
     let Some((seed, first)) = found.failed else { return Ok(ExitCode::SUCCESS) };
     say(&format!("seed {seed} violated {}: {}\n", first.invariant, first.what));
-    say(&search::tell_with(play, &narrow(&Case::from(seed))));
+    say(&search::tell(&runner, &narrow(&Case::from(seed))));
     Ok(ExitCode::FAILURE)
 }
 
@@ -368,14 +343,14 @@ fn calm(seed: u64, duration: Duration, load: &Load) -> Result<Options> {
     std::fs::create_dir_all(&load.out).with_context(|| format!("cannot create {}", load.out.display()))?;
     let (clients, sessions, out, patience) =
         (load.clients, load.sessions.into(), load.out.canonicalize()?, load.patience);
-    let app_sessions = load.app_sessions.into();
+    let orders = load.orders.into();
     Ok(Options {
         seed,
         duration,
         plan: Vec::new(),
         clients,
         sessions,
-        app_sessions,
+        orders,
         attached: 0,
         out,
         patience,

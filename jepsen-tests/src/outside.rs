@@ -1,8 +1,10 @@
 //! The workers' external event logs, which no fault touches.
 //!
-//! There is one file per session, with one JSON line per step, appended in a single write. A send is logged *before*
-//! the message leaves, and a receive *after* it has arrived, preceded by an `ask` line. After a crash, the log
-//! therefore differs from the role's real events by at most one extra send or one missing receive.
+//! There is one file per session, with one JSON line per action, appended in a single write. A send is logged *before*
+//! the message leaves, and a receive *after* it has arrived.
+//!
+//! Each run of a role also creates a numbered file, and locks it until the run ends. So runs are told apart and ordered
+//! without trusting the product's incarnations, also if one process hosts several of them.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,7 +14,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// One step of one worker process.
+/// The directory of the lock files, beside the logs. It has a directory for each role of each session.
+const LOCKS: &str = "locks";
+
+/// One action of one run of a role.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Line {
     /// The machine's time, in nanoseconds since the Unix epoch. Clock faults affect only nodes.
@@ -21,9 +26,9 @@ pub struct Line {
     pub session: String,
     /// The role.
     pub role: String,
-    /// The role's incarnation.
-    pub incarnation: u64,
-    /// Its process id.
+    /// The number of the role's run, from 1.
+    pub run: u64,
+    /// Its worker's process id.
     pub pid: u32,
     /// The agent that runs it.
     pub host: String,
@@ -37,15 +42,13 @@ pub struct Line {
 pub enum WorkerAction {
     /// It was started.
     Start {
-        /// The position from which the process starts.
+        /// The number of events before the checkpoint from which it starts.
         base: u64,
-        /// The number of the role's surviving events; more than `base` in a replay.
-        position: u64,
-        /// Whether no other process of the role could act, because none existed or all were stopped.
+        /// Whether no other run of the role could act, because all had ended or were stopped.
         alone: bool,
+        /// The cause that the agent gave, if this is a restart.
+        recovery: Option<String>,
     },
-    /// It requests the next message.
-    Ask,
     /// It received a message.
     Receive {
         /// The sender.
@@ -64,7 +67,7 @@ pub enum WorkerAction {
         /// Its payload.
         payload: Value,
     },
-    /// It has finished with this result, and is about to exit with status 0.
+    /// It is about to return this result.
     Finish {
         /// Its result.
         result: Value,
@@ -92,43 +95,66 @@ fn is_frozen(pid: &str) -> bool {
     events.iter().any(|file| fs::read_to_string(file).is_ok_and(|events| events.contains("frozen 1")))
 }
 
-/// Writes the event log of one worker.
+/// Identifies the PID namespace of this process.
+fn namespace() -> io::Result<String> {
+    Ok(format!("{} ", fs::read_link("/proc/self/ns/pid")?.display()))
+}
+
+/// The worker of the run that has this lock file, if that run can still act. Processes in other containers cannot be
+/// inspected; the timestamps of their lines show whether they act.
+fn live_holder(lock: &Path) -> Option<u32> {
+    File::open(lock).ok()?.try_lock_shared().err()?;
+    let text = fs::read_to_string(lock).ok()?;
+    text.strip_prefix(&namespace().ok()?).filter(|pid| can_act(pid))?.parse().ok()
+}
+
+/// The workers that are running a role now, once for each role.
+pub fn live_workers(folder: &Path) -> Vec<u32> {
+    let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
+    entries(folder.join(LOCKS)).flat_map(entries).filter_map(|lock| live_holder(&lock)).collect()
+}
+
+/// Writes the event log of one run of a role.
 #[derive(Debug)]
 pub struct EventLogWriter {
     file: File,
-    /// The role's lock file. If the lock was free, this process holds it until it exits.
     _lock: File,
-    alone: bool,
+    is_alone: bool,
     line: Line,
 }
 
 impl EventLogWriter {
-    /// Opens the session's file, and takes the role's lock if it is free.
-    pub fn open(folder: &Path, session: &str, role: &str, incarnation: u64, host: &str) -> io::Result<Self> {
+    /// Opens the session's file, and takes the role's next number and its lock.
+    pub fn open(folder: &Path, session: &str, role: &str, host: &str) -> io::Result<Self> {
         let file = File::options().create(true).append(true).open(path(folder, session))?;
-        let lock = folder.join(format!("{session}.{role}.lock"));
-        let earlier = fs::read_to_string(&lock).unwrap_or_default();
-        let mut lock = File::options().create(true).append(true).open(lock)?;
-        // Processes in other containers cannot be inspected; the timestamps of their lines show whether they act.
-        let here = format!("{} ", fs::read_link("/proc/self/ns/pid")?.display());
-        let alone =
-            lock.try_lock().is_ok() || !earlier.lines().filter_map(|line| line.strip_prefix(&here)).any(can_act);
-        lock.write_all(format!("{here}{}\n", std::process::id()).as_bytes())?;
+        let locks = folder.join(LOCKS).join(format!("{session}.{role}"));
+        fs::create_dir_all(&locks)?;
+        let mut run: u64 = 1;
+        let mut lock = loop {
+            match File::create_new(locks.join(run.to_string())) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => run += 1,
+                created => break created?,
+            }
+        };
+        lock.lock()?;
+        let pid = std::process::id();
+        lock.write_all(format!("{}{pid}", namespace()?).as_bytes())?;
+        let is_alone = (1..run).all(|earlier| live_holder(&locks.join(earlier.to_string())).is_none());
         let line = Line {
             at: 0,
             session: session.to_owned(),
             role: role.to_owned(),
-            incarnation,
-            pid: std::process::id(),
+            run,
+            pid,
             host: host.to_owned(),
-            what: WorkerAction::Ask,
+            what: WorkerAction::Finish { result: Value::Null },
         };
-        Ok(EventLogWriter { file, _lock: lock, alone, line })
+        Ok(EventLogWriter { file, _lock: lock, is_alone, line })
     }
 
-    /// Whether no other process of the role could act.
-    pub fn alone(&self) -> bool {
-        self.alone
+    /// Whether no other run of the role could act when this one started.
+    pub fn is_alone(&self) -> bool {
+        self.is_alone
     }
 
     /// Writes a line.

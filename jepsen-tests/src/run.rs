@@ -4,20 +4,19 @@ mod report;
 mod watch;
 mod witness;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use futures::TryFutureExt;
-use futures::future::try_join;
+use futures::future::try_join3;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
-use rekindle_proto::convert::closed::WireEnum;
 use rekindle_rpc::Client;
+use rekindle_statemachine::features::Level;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -33,12 +32,15 @@ use crate::load::apps::revisions::Workers;
 use crate::load::apps::{Orders, ledger};
 use crate::load::commands::{Clients, History};
 use crate::load::following::follow;
-use crate::load::sessions::{Sessions, phase};
+use crate::load::sessions::Sessions;
 use crate::schedule::{self, PlannedFault};
 use crate::verdict::{FaultRecord, Verdict, VerdictKind};
 
 /// Time allowed for the cluster to start, and for clients to stop.
 const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// After the faults, the clients get at least this long to have a write acknowledged.
+const MIN_SETTLING_TIME: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of rounds in a session. A session should span a few faults, but one whose workers can only restart from
 /// the beginning must still be able to finish between two faults that hit it.
@@ -60,10 +62,10 @@ pub struct Options {
     pub plan: Vec<PlannedFault>,
     /// How many clients.
     pub clients: u32,
-    /// How many sessions at a time.
+    /// How many relay sessions at a time.
     pub sessions: usize,
-    /// How many app sessions at a time.
-    pub app_sessions: usize,
+    /// How many orders at a time.
+    pub orders: usize,
     /// How many attached workers, and how many of their sessions at a time.
     pub attached: usize,
     /// The output directory for the history, logs, verdict and timeline.
@@ -191,36 +193,36 @@ pub fn exit_code(verdict: &Verdict) -> ExitCode {
 
 /// One run. `disk` is a directory on the disk that the nodes share.
 pub async fn on(bed: Arc<impl Testbed>, options: &Options, disk: &Path) -> Result<Verdict> {
-    let ClusterAccess { entrance, agents, secret, .. } = bed.contact().clone();
+    let ClusterAccess { entrance, secret, .. } = bed.contact().clone();
+    let client = Client::connect(&entrance.endpoints)?.with_secret(Some(&secret));
     let sessions = Sessions {
-        endpoints: entrance.endpoints,
-        transport: entrance.transport,
-        secret,
-        agents,
-        folder: options.outside(),
+        client: client.with_transport(entrance.transport).with_timeout(REQUEST_TIMEOUT),
+        workers: Workers::Processes { program: std::env::current_exe()?, directory: options.outside() },
+        directory: options.outside(),
         rounds: ROUNDS,
         pause: ROUND_INTERVAL * u32::try_from(options.sessions)?,
         seed: options.seed,
         stop: Arc::default(),
-        started: Arc::default(),
+        statuses: Arc::default(),
         next: Arc::new(1.into()),
-        movable: options.unnoticed,
     };
     ready(&*bed).await?;
-    let calm = sessions.calm().await?;
-    note(&format!("fault-free reference: one session of {} rounds in {} ms", sessions.rounds, calm.as_millis()));
+    let calm = Instant::now();
+    sessions.run_reference().await?;
+    note(&format!("fault-free reference: one session of {ROUNDS} rounds in {} ms", calm.elapsed().as_millis()));
     let begin = Instant::now();
     let witness = DiskStallMonitor::start(disk, begin)?;
     let evidence = under_faults(options, &bed, sessions, (begin, &witness)).await?;
     report(options, &evidence)
 }
 
-/// Waits until there is a leader and every agent is live.
+/// Waits until there is a leader that serves apps, and every agent is live.
 async fn ready(bed: &impl Testbed) -> Result<()> {
     let (client, agents, begin) = (bed.contact().client()?, bed.contact().agents.len(), Instant::now());
     loop {
         let status = client.get_status(rekindle_proto::v1::GetStatusRequest::default()).await;
-        if status.is_ok_and(|status| status.agents.iter().filter(|agent| agent.live).count() == agents) {
+        let serving = status.ok().filter(|status| status.level >= Level::LOWEST_SERVED.0);
+        if serving.is_some_and(|status| status.agents.iter().filter(|agent| agent.live).count() == agents) {
             return Ok(());
         }
         if let Some(end) = bed.take_ends(begin)?.first() {
@@ -254,31 +256,29 @@ async fn under_faults(
         history: Arc::clone(&history),
         stop: Arc::clone(&stop_clients),
     };
+    tokio::time::timeout(START_STOP_TIMEOUT, clients.deploy()).await.context("the clients' app is not deployed")??;
     let watching = tokio::spawn(watch.clone().run(Arc::clone(bed)));
     let following = tokio::spawn(follow(clients.clone()));
     let asking = tokio::spawn(clients.clone().run(options.clients));
-    let working = tokio::spawn(sessions.clone().run(options.sessions));
-    let workers = Workers::Processes { program: std::env::current_exe()?, directory: options.outside() };
-    let (ledger, stop) = (ledger::path(&options.outside()), Arc::clone(&sessions.stop));
-    let orders = Orders::new(sessions.client()?, workers, ledger, options.seed, stop);
-    let (ledger, stop) = (ledger::attached_path(&options.outside()), Arc::clone(&sessions.stop));
-    let attached = Orders::new(sessions.client()?, Workers::Attached, ledger, options.seed, stop);
-    let both = try_join(orders.clone().run(options.app_sessions), attached.clone().run(options.attached));
-    let ordering = tokio::spawn(both.map_ok(drop));
+    let new_orders = |workers, ledger| {
+        Orders::new(sessions.client.clone(), workers, ledger, options.seed, Arc::clone(&sessions.stop))
+    };
+    let orders = new_orders(sessions.workers.clone(), ledger::path(&options.outside()));
+    let attached = new_orders(Workers::Attached, ledger::attached_path(&options.outside()));
+    let relays = sessions.clone().run(options.sessions);
+    let all = try_join3(relays, orders.clone().run(options.orders), attached.clone().run(options.attached));
+    let working = tokio::spawn(all.map_ok(drop));
     let mut bites = bed.prelude(begin).await?;
     // A task that ends early has failed, and reports why when it is joined.
-    let tasks = [&watching, &asking, &working, &ordering];
+    let tasks = [&watching, &asking, &working];
     let is_whole = || !(following.is_finished() || tasks.iter().any(|it| it.is_finished()));
     bites.extend(strike(&**bed, options, begin, is_whole).await?);
     let healed = history.now();
     sessions.stop.store(true, Ordering::Relaxed);
-    let (aftermath, ()) = tokio::try_join!(
-        settle(&sessions, options.patience, witness),
-        settle_apps(ordering, options.patience, witness)
-    )?;
+    settle(working, options.patience, witness).await?;
+    let waited_ms = (history.now() - healed) / 1_000_000;
     stop_clients.store(true, Ordering::Relaxed);
     joined(asking, "clients").await?;
-    joined(working, "sessions").await?;
     let log = read_to_the_end(following, &clients, options.patience, witness).await;
     // A stuck cluster still gets a verdict.
     let log = log.map_err(|error| format!("{error:#}"));
@@ -288,7 +288,11 @@ async fn under_faults(
     let operations = history.take();
     let changes = operations.iter().filter(|operation| is_change(operation) && operation.invoked >= healed);
     let first = changes.map(|operation| operation.returned).min();
-    let aftermath = RecoveryObservations { first_change_ms: first.map(|at| (at - healed) / 1_000_000), ..aftermath };
+    let aftermath = RecoveryObservations {
+        sessions: sessions.statuses().clone().into_iter().collect(),
+        first_change_ms: first.map(|at| (at - healed) / 1_000_000),
+        waited_ms,
+    };
     let (observations, findings, stalls) = (watch.seen(), bed.take_findings(), witness.stalls()?);
     let ends = bed.take_ends(begin)?;
     let apps = orders.observations().clone();
@@ -347,46 +351,18 @@ pub(crate) fn note_bite(bite: &FaultRecord) {
     note(&format!("{:>7} ms  {} on {}: {effect}", bite.from / 1_000_000, bite.fault, bite.target));
 }
 
-/// Waits until every session has ended, or for `patience`, not counting disk stalls.
-async fn settle(sessions: &Sessions, patience: Duration, witness: &DiskStallMonitor) -> Result<RecoveryObservations> {
-    let client = sessions.client()?;
+/// Waits until every session has ended, or for `patience`, not counting disk stalls. The checkers report the sessions that are left.
+async fn settle(working: JoinHandle<Result<()>>, patience: Duration, witness: &DiskStallMonitor) -> Result<()> {
     let begin = Instant::now();
-    let mut last: BTreeMap<String, String> = BTreeMap::new();
-    loop {
-        let names = sessions.started.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        for (name, end) in &names {
-            // Use the recorded phase, since the cluster may have deleted the session.
-            last.extend(end.map(|phase| (name.clone(), phase.word().to_owned())));
-            let known = last.get(name).map_or("", String::as_str);
-            if end.is_none()
-                && known != "completed"
-                && let Some(phase) = phase(&client, name).await
-            {
-                last.insert(name.clone(), phase.word().to_owned());
-            }
-            last.entry(name.clone()).or_insert_with(|| "unknown".to_owned());
-        }
-        // Wait at least 3 s, so that a client also has time to get a write acknowledged.
-        let settled = last.values().all(|phase| phase == "completed") && begin.elapsed() > Duration::from_secs(3);
-        if settled || witness.elapsed(begin)? > patience {
-            let waited_ms = u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
-            return Ok(RecoveryObservations { sessions: last.into_iter().collect(), first_change_ms: None, waited_ms });
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Waits until the clients of the app sessions have finished, or for `patience`. The checkers report the sessions that are left.
-async fn settle_apps(ordering: JoinHandle<Result<()>>, patience: Duration, witness: &DiskStallMonitor) -> Result<()> {
-    let begin = Instant::now();
-    while !ordering.is_finished() {
+    sleep(MIN_SETTLING_TIME).await;
+    while !working.is_finished() {
         if witness.elapsed(begin)? > patience {
-            ordering.abort();
+            working.abort();
             return Ok(());
         }
         sleep(POLL_INTERVAL).await;
     }
-    joined(ordering, "clients of the apps").await
+    joined(working, "sessions").await
 }
 
 /// Commits end markers until the log watcher has received one. The watcher can miss a marker that has been compacted.

@@ -1,21 +1,20 @@
-//! Runs many seeds of a [simulation](crate::sim), and reports the first one that violates an invariant.
+//! Runs many seeds of the [simulation](crate::sim), and reports the first one that violates an invariant.
 
 use std::fmt::Write;
-use std::ops::AddAssign;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::sim::{self, Case, Coverage, Outcome, Violation};
+use crate::sim::{self, Case, CaseRunner, Coverage, Outcome, Violation};
 
 /// The result of a search over seeds.
 #[derive(Debug)]
-pub struct SearchResult<C = Coverage> {
+pub struct SearchResult {
     /// Seeds that were run.
     pub seeds: u64,
     /// Their combined coverage.
-    pub coverage: C,
+    pub coverage: Coverage,
     /// The lowest failing seed that was found, and its violation.
     pub failed: Option<(u64, Violation)>,
     /// How long it took.
@@ -27,8 +26,8 @@ pub struct SearchResult<C = Coverage> {
 pub struct FaultFilter(Vec<String>);
 
 impl FaultFilter {
-    /// Parses `all`, `none`, or a comma-separated list of `known` names. Case and hyphens are ignored, so `kill-worker`
-    /// matches `KillWorker`.
+    /// Parses `all`, `none`, or a comma-separated list of `known` names. Case and hyphens are ignored, so `kill-leader`
+    /// matches `KillLeader`.
     pub fn read(list: &str, known: Vec<String>) -> Result<Self, String> {
         let plain = |name: &str| name.trim().replace('-', "").to_lowercase();
         let find = |name: &str| {
@@ -49,33 +48,25 @@ impl FaultFilter {
     }
 }
 
-/// Runs `count` seeds starting at `first` on `threads` threads, until one fails.
-pub fn search(first: u64, count: u64, threads: usize) -> SearchResult {
-    search_with(sim::run, first, count, threads, Duration::MAX)
-}
-
-/// Like [`search`], with `play` to run each case. No case starts after `within` has elapsed.
-pub fn search_with<C>(
-    play: impl Fn(&Case, bool) -> Outcome<C> + Sync,
+/// Runs `count` seeds starting at `first` on `threads` threads, until one fails. No case starts after `within` has elapsed.
+pub fn search(
+    play: impl Fn(&Case) -> Outcome + Sync,
     first: u64,
     count: u64,
     threads: usize,
     within: Duration,
-) -> SearchResult<C>
-where
-    C: Default + Send + for<'a> AddAssign<&'a C>,
-{
+) -> SearchResult {
     let (next, stop) = (AtomicU64::new(first), AtomicBool::new(false));
-    let sum = Mutex::new((0, C::default(), None));
+    let sum = Mutex::new((0, Coverage::default(), None));
     let start = Instant::now();
     let run = || {
-        let (mut seeds, mut coverage, mut failed) = (0, C::default(), None);
+        let (mut seeds, mut coverage, mut failed) = (0, Coverage::default(), None);
         while !stop.load(Ordering::Relaxed) && start.elapsed() < within {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed.wrapping_sub(first) >= count {
                 break;
             }
-            let outcome = play(&Case::from(seed), false);
+            let outcome = play(&Case::from(seed));
             seeds += 1;
             coverage += &outcome.coverage;
             if let Some(violation) = outcome.violation {
@@ -94,14 +85,9 @@ where
 }
 
 /// A readable trace of a failing case, after shrinking it to as few faults as possible.
-pub fn tell(case: &Case) -> String {
-    tell_with(sim::run, case)
-}
-
-/// Like [`tell`], with `play` to run each case.
-pub fn tell_with<C>(play: impl Fn(&Case, bool) -> Outcome<C>, case: &Case) -> String {
-    let smallest = sim::shrink_with(|case| play(case, false), case);
-    let outcome = play(&smallest, true);
+pub fn tell(runner: &CaseRunner, case: &Case) -> String {
+    let smallest = sim::shrink(|case| runner.run(case, false), case);
+    let outcome = runner.run(&smallest, true);
     let mut text = outcome.trace.join("\n");
     match &outcome.violation {
         // Writing to a string does not fail.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
-use crate::checkers::CheckResult;
+use crate::checkers::{CheckResult, unit};
 
 /// The overall result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -121,7 +121,7 @@ fn section((checker, result): Checked) -> Section {
         Ok(CheckResult::Holds { examined: 0 }) => {
             (VerdictKind::Invalid, vec!["the checker had no observations to check".to_owned()])
         }
-        Ok(CheckResult::Holds { examined }) => (VerdictKind::Valid, vec![format!("{examined} observations")]),
+        Ok(CheckResult::Holds { examined }) => (VerdictKind::Valid, vec![format!("{examined} {}", unit(checker))]),
         Ok(CheckResult::Violated(findings)) => (VerdictKind::Invalid, findings),
         Ok(CheckResult::Stalled(findings)) => (VerdictKind::Stalled, findings),
         Ok(CheckResult::Undecided(why)) => (VerdictKind::Unknown, vec![why]),

@@ -217,7 +217,7 @@ impl Observations {
         let orphans: usize = last().map(|view| view.orphans.len()).sum();
         let nondeterministic = self.orders.values().filter(|order| order.is_nondeterministic).count();
         format!(
-            "{} app sessions, {completed} of them completed and {nondeterministic} nondeterministic, with \
+            "{} orders, {completed} of them completed and {nondeterministic} nondeterministic, with \
              {recoveries} recoveries and {orphans} reported effects",
             self.orders.len()
         )

@@ -47,7 +47,9 @@ pub fn check<M: Model, K: Ord + std::fmt::Display>(
     if !undecided.is_empty() {
         return CheckResult::Undecided(format!("more than {MAX_STATES_PER_KEY} states for {}", undecided.join(", ")));
     }
-    CheckResult::Holds { examined: operations.len() }
+    // An operation without a response fits any history.
+    let answered = operations.iter().filter(|operation| matches!(operation.outcome, Outcome::Known(_)));
+    CheckResult::Holds { examined: answered.count() }
 }
 
 enum SearchOutcome {

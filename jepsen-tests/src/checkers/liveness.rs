@@ -3,10 +3,13 @@
 use super::CheckResult;
 use super::stalls::Stalls;
 
+/// The status of a session that has completed.
+pub const COMPLETED: &str = "completed";
+
 /// Observations from the period after the last fault.
 #[derive(Clone, Debug)]
 pub struct RecoveryObservations {
-    /// The sessions that should have completed, each with its last observed phase.
+    /// The sessions that should have completed, each with its last observed status.
     pub sessions: Vec<(String, String)>,
     /// Milliseconds from the end of the last fault to the first change that was acknowledged; `None` if none was.
     pub first_change_ms: Option<u64>,
@@ -20,7 +23,7 @@ pub fn check(aftermath: &RecoveryObservations) -> CheckResult {
     if aftermath.first_change_ms.is_none() {
         findings.push(format!("no change was acknowledged within {} ms of the end of the faults", aftermath.waited_ms));
     }
-    for (session, phase) in aftermath.sessions.iter().filter(|(_, phase)| phase != "completed") {
+    for (session, phase) in aftermath.sessions.iter().filter(|(_, phase)| phase != COMPLETED) {
         findings.push(format!(
             "session `{session}` is `{phase}` {} ms after the end of the faults; expected `completed`",
             aftermath.waited_ms

@@ -1,6 +1,6 @@
-//! A model of session names as clients see them, for the checkers.
+//! A model of the ids of app sessions, or *names*, as clients see them, for the checkers.
 //!
-//! These sessions never run, because their roles are pinned to an agent that does not exist. A name's state therefore
+//! These sessions never run, because their start is delayed by a century. A name's state therefore
 //! changes only through client requests.
 
 use super::Model;
@@ -13,7 +13,7 @@ pub enum Call {
     Start {
         /// The name.
         name: String,
-        /// Selects one of several specifications. A different one under an existing name is rejected.
+        /// The input. A different one under an existing name is rejected.
         variant: u8,
     },
     /// Cancel the session of this name.
@@ -31,15 +31,17 @@ pub enum Call {
 /// A response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Started, or already running with the same specification.
+    /// This request has created the session.
     Started,
-    /// The session was cancelled, by this request or an earlier one.
+    /// A session with the same input exists. An earlier attempt of this request may have created it.
+    Found,
+    /// This request has cancelled the session.
     Cancelled,
     /// The read found a session that has not ended.
     SeenOpen,
     /// The read found a cancelled session.
     SeenCancelled,
-    /// Refused: another session has the name.
+    /// Refused: the session with this name has another input.
     Exists,
     /// Refused: the session has ended.
     Ended,
@@ -52,14 +54,14 @@ pub enum Answer {
 pub enum Name {
     /// No session has the name.
     Absent,
-    /// A session that has not ended. It waits for an agent.
+    /// A session that has not ended.
     Open {
-        /// Its specification.
+        /// Its input.
         variant: u8,
     },
     /// A session that was cancelled.
     Cancelled {
-        /// Its specification.
+        /// Its input.
         variant: u8,
     },
 }
@@ -88,16 +90,15 @@ impl Model for Names {
 
     fn step(&self, state: &Name, call: &Call, answer: Option<&Answer>) -> Option<Name> {
         let (next, allowed): (Name, &[Answer]) = match (call, *state) {
-            (Call::Start { variant, .. }, Name::Absent) => (Name::Open { variant: *variant }, &[Answer::Started]),
-            (Call::Start { variant: asked, .. }, Name::Open { variant }) if *asked == variant => {
-                (*state, &[Answer::Started])
+            (Call::Start { variant, .. }, Name::Absent) => {
+                (Name::Open { variant: *variant }, &[Answer::Started, Answer::Found])
             }
-            (Call::Start { .. }, Name::Open { .. }) => (*state, &[Answer::Exists]),
-            // A start under the name of an ended session is rejected, even with the same specification.
-            (Call::Start { .. }, Name::Cancelled { .. }) => (*state, &[Answer::Exists, Answer::Ended]),
+            (Call::Start { variant: asked, .. }, Name::Open { variant } | Name::Cancelled { variant }) => {
+                (*state, if *asked == variant { &[Answer::Found] } else { &[Answer::Exists] })
+            }
             (Call::Cancel { .. } | Call::Get { .. }, Name::Absent) => (*state, &[Answer::Absent]),
             (Call::Cancel { .. }, Name::Open { variant }) => (Name::Cancelled { variant }, &[Answer::Cancelled]),
-            (Call::Cancel { .. }, Name::Cancelled { .. }) => (*state, &[Answer::Cancelled, Answer::Ended]),
+            (Call::Cancel { .. }, Name::Cancelled { .. }) => (*state, &[Answer::Ended]),
             (Call::Get { .. }, Name::Open { .. }) => (*state, &[Answer::SeenOpen]),
             (Call::Get { .. }, Name::Cancelled { .. }) => (*state, &[Answer::SeenCancelled]),
         };
@@ -130,6 +131,7 @@ impl ToEdn for Answer {
     fn value(&self) -> String {
         let keyword = match self {
             Answer::Started => ":started",
+            Answer::Found => ":found",
             Answer::Cancelled => ":cancelled",
             Answer::SeenOpen => ":open",
             Answer::SeenCancelled => ":was-cancelled",

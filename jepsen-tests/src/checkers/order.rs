@@ -1,13 +1,10 @@
 //! The order checker, which uses the log as the witness of the order in which operations took effect.
 //!
-//! If responses carry the index of their log entry, no search is needed. The operations are replayed on the model in
+//! With [the index](super::settling) of each change's log entry, no search is needed. The changes are replayed on the model in
 //! that order and must give the same responses, and an operation that returned before another was invoked must precede
 //! it. This finds what per-key linearizability cannot: a wrong order between keys.
 //!
-//! A request that is retried under its id is answered from its first entry, so responses may share an index only if
-//! they belong to the same operation of the same client.
-//!
-//! Operations without an index are not checked here: reads, and writes whose first response was lost. Such a write may
+//! Operations without an index are not checked here: those whose entry is not known. Such a write may
 //! take effect at any time after its invocation, so the replay continues with every state that it may have produced.
 
 use std::collections::{HashMap, HashSet};
@@ -15,7 +12,7 @@ use std::collections::{HashMap, HashSet};
 use super::{CheckResult, Model};
 use crate::history::{Operation, Outcome};
 
-/// Checks a history by the log indexes in its responses.
+/// Checks a history by the log indexes of its operations.
 pub fn check<M: Model, K: Eq + std::hash::Hash>(
     model: &M,
     operations: &[Operation<M::Call, M::Answer>],
@@ -29,7 +26,7 @@ pub fn check<M: Model, K: Eq + std::hash::Hash>(
         })
         .collect();
     if indexed.is_empty() && !operations.is_empty() {
-        return CheckResult::Undecided("no response carries the index of its log entry".to_owned());
+        return CheckResult::Undecided("no operation has the index of its log entry".to_owned());
     }
     let mut unplaced: HashMap<K, Vec<_>> = HashMap::new();
     for operation in operations.iter().filter(|it| it.index.is_none() && !matches!(it.outcome, Outcome::Failed)) {

@@ -1,4 +1,4 @@
-//! Resolves unknown outcomes from the committed log.
+//! Resolves unknown outcomes from the committed log, and finds the entry of each operation that changed a name.
 //!
 //! An operation with an unknown outcome weakens the check, since it may take effect at any later time. The log shows
 //! what actually happened: a name is started and cancelled at most once, so an operation that produced neither entry
@@ -52,12 +52,22 @@ impl ChangeKind {
         }
     }
 
+    /// The response to the request that has made this change.
     fn answer(self) -> Answer {
         match self {
             ChangeKind::Started => Answer::Started,
             ChangeKind::Cancelled => Answer::Cancelled,
         }
     }
+}
+
+/// Whether an operation may have changed its name. Reads and refusals have not.
+pub fn may_have_changed(operation: &NameOperation) -> bool {
+    let fits = matches!(
+        operation.outcome,
+        Outcome::Unknown | Outcome::Known(Answer::Started | Answer::Found | Answer::Cancelled)
+    );
+    fits && ChangeKind::of(&operation.call).is_some()
 }
 
 /// The operations that request each kind of change to each name.
@@ -74,15 +84,12 @@ impl<'a> OperationIndex<'a> {
         OperationIndex(askers)
     }
 
-    /// The operations that may have produced an entry. If a response carries the entry's index, only that operation is returned.
+    /// The operations that may have produced an entry. If a response claims the change, only that operation is returned.
     fn authors(&self, change: &'a Change) -> Vec<&'a NameOperation> {
-        let may_have = |asked: &&NameOperation| {
-            let outcome = asked.outcome == Outcome::Unknown || asked.outcome == Outcome::Known(change.deed.answer());
-            outcome && asked.invoked <= change.seen
-        };
-        let all = self.0.get(&(change.name.as_str(), change.deed)).into_iter().flatten().copied().filter(may_have);
-        let named = all.clone().find(|asked| asked.index == Some(change.index));
-        named.map_or_else(|| all.filter(|asked| asked.index.is_none()).collect(), |author| vec![author])
+        let all = self.0.get(&(change.name.as_str(), change.deed)).into_iter().flatten().copied();
+        let possible = all.filter(|asked| may_have_changed(asked) && asked.invoked <= change.seen);
+        let claimant = possible.clone().find(|asked| asked.outcome == Outcome::Known(change.deed.answer()));
+        claimant.map_or_else(|| possible.collect(), |author| vec![author])
     }
 }
 
@@ -91,33 +98,32 @@ impl Log {
         self.changes.iter().map(|change| ((change.name.as_str(), change.deed), change)).collect()
     }
 
-    /// The history with unknown outcomes resolved. An outcome stays unknown if several operations may have produced an
-    /// entry, or if the log is incomplete at that time.
+    /// The history with unknown outcomes resolved, and with the index of each change. An operation is left as it is if
+    /// several may have produced an entry, or if the log is incomplete at that time.
     pub fn settle(&self, operations: &[NameOperation]) -> Vec<NameOperation> {
         let (askers, changes) = (OperationIndex::of(operations), self.by_deed());
         let settled = |asked: &NameOperation| {
-            let deed = ChangeKind::of(&asked.call).filter(|_| asked.outcome == Outcome::Unknown)?;
-            let idle = NameOperation { outcome: Outcome::Failed, ..asked.clone() };
+            let deed = ChangeKind::of(&asked.call).filter(|_| may_have_changed(asked))?;
+            let is_unknown = asked.outcome == Outcome::Unknown;
+            let idle = is_unknown.then(|| NameOperation { outcome: Outcome::Failed, ..asked.clone() });
             let Some(change) = changes.get(&(asked.call.name(), deed)) else {
-                return (asked.invoked >= self.whole_since).then_some(idle);
+                return idle.filter(|_| asked.invoked >= self.whole_since);
             };
             let authors = askers.authors(change);
             if !authors.contains(&asked) {
-                return Some(idle);
+                return idle;
             }
-            let outcome = Outcome::Known(deed.answer());
-            (authors.len() == 1).then_some(NameOperation {
-                outcome,
-                returned: change.seen,
-                index: Some(change.index),
-                ..idle
-            })
+            let mut author = NameOperation { index: Some(change.index), ..asked.clone() };
+            if is_unknown {
+                author.outcome = Outcome::Known(deed.answer());
+                author.returned = change.seen;
+            }
+            (authors.len() == 1).then_some(author)
         };
         operations.iter().map(|asked| settled(asked).unwrap_or_else(|| asked.clone())).collect()
     }
 
-    /// Checks that the log has every acknowledged change, once and in order, and no session that no client started.
-    /// Extra cancellations are allowed, because the workload also cancels sessions without recording the operation.
+    /// Checks that the log has every acknowledged change, once and in order, and none that no client has requested.
     pub fn check(&self, operations: &[NameOperation]) -> CheckResult {
         let (askers, changes) = (OperationIndex::of(operations), self.by_deed());
         let mut findings = Vec::new();
@@ -128,12 +134,14 @@ impl Log {
             let last = changes[&(name.as_str(), *deed)].index;
             if last != *index {
                 findings.push(format!("`{name}` is {deed:?} twice, by the entries {index} and {last}"));
-            } else if *deed == ChangeKind::Started && askers.authors(change).is_empty() {
-                findings.push(format!("entry {index} starts `{name}`, but no client request can have caused it"));
+            } else if askers.authors(change).is_empty() {
+                findings
+                    .push(format!("`{name}` is {deed:?} by entry {index}, but no client request can have caused it"));
             }
         }
         for ((name, deed), asked) in &askers.0 {
-            let is_acknowledged = asked.iter().any(|asked| asked.outcome == Outcome::Known(deed.answer()));
+            let is_acknowledged =
+                asked.iter().any(|asked| may_have_changed(asked) && asked.outcome != Outcome::Unknown);
             let is_covered = asked.iter().all(|asked| asked.invoked >= self.whole_since);
             if is_acknowledged && is_covered && !changes.contains_key(&(*name, *deed)) {
                 findings.push(format!("`{name}` was acknowledged as {deed:?}, but the log has no such entry"));

@@ -1,6 +1,5 @@
 //! Checks that an upgrade is invisible to clients and workers.
 
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use super::CheckResult;
@@ -17,29 +16,17 @@ pub fn requests<C: Debug, A>(operations: &[Operation<C, A>]) -> CheckResult {
     CheckResult::from_findings(open.map(finding).collect(), operations.len())
 }
 
-/// Checks that no worker was killed: each process resumes where its predecessor stopped. Each session's lines must be
-/// in order.
+/// Checks that no worker was killed: a role may move to another agent, but none restarts after a failure.
 pub fn workers(lines: &[Line]) -> CheckResult {
-    // The number of completed events, by session and role.
-    let mut done: BTreeMap<(&str, &str), u64> = BTreeMap::new();
-    let (mut findings, mut processes) = (Vec::new(), 0);
-    for Line { session, role, incarnation, host, what, .. } in lines {
-        let known = done.entry((session, role)).or_default();
-        match what {
-            WorkerAction::Start { base, .. } => {
-                processes += 1;
-                // A message is logged before it is sent, so the last one may not have been sent.
-                if *known > base + 1 {
-                    findings.push(format!(
-                        "process {incarnation} of role {role} of session {session}, on {host}, resumes after \
-                         {base} events, but its predecessor had completed {known}"
-                    ));
-                }
-                *known = *base;
-            }
-            WorkerAction::Send { .. } | WorkerAction::Receive { .. } => *known += 1,
-            WorkerAction::Ask | WorkerAction::Finish { .. } => {}
+    let mut findings = Vec::new();
+    let mut runs = 0;
+    for Line { session, role, run, host, what, .. } in lines {
+        let WorkerAction::Start { recovery, .. } = what else { continue };
+        runs += 1;
+        if let Some(cause) = recovery {
+            findings
+                .push(format!("run {run} of role `{role}` of session `{session}`, on {host}, is a restart: {cause}"));
         }
     }
-    CheckResult::from_findings(findings, processes)
+    CheckResult::from_findings(findings, runs)
 }

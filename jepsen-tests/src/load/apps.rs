@@ -9,6 +9,7 @@
 //! roles run on different agents.
 
 pub mod ledger;
+pub mod relay;
 pub mod revisions;
 pub mod worker;
 
@@ -18,12 +19,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 use rekindle_proto::v1::{self, AppStatus};
 use rekindle_rpc::{Client, ClientError};
-use rekindle_statemachine::features::Level;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
@@ -101,9 +101,8 @@ impl Orders {
         };
         let fails_in = if let Plan::FailIn(round) = plan { Some(round) } else { None };
         let Revision { is_nondeterministic, varies, .. } = revision;
-        let input = serde_json::to_vec(&Input { order: id.clone(), ledger: self.ledger.clone(), fails_in, varies })?;
-        let input = Some(v1::Payload { content_type: "application/json".to_owned(), data: input.into() });
-        let start = v1::AppStartRequest { app: revision.app.to_owned(), id: id.clone(), input, ..Default::default() };
+        let input = Input { order: id.clone(), ledger: self.ledger.clone(), fails_in, varies };
+        let start = revision.start_request(&id, &input)?;
         let order = Order { plan, is_nondeterministic, varies, is_attached, ..Order::default() };
         self.observations().orders.insert(id.clone(), order);
         self.start(&start).await;
@@ -113,33 +112,17 @@ impl Orders {
         Ok(())
     }
 
-    /// Picks the revisions that the cluster's feature level allows in round-robin order, and deploys each before its first use.
+    /// Picks the apps in round-robin order, and deploys each before its first use.
     async fn choose_revision(&self, number: u64) -> Result<Revision> {
-        loop {
-            let status = self.client.get_status(v1::GetStatusRequest::default()).await;
-            let allowed = self.workers.revisions(Level(status.map_or(0, |status| status.level)));
-            if let Some(&revision) = allowed.get(usize::try_from(number)? % allowed.len().max(1)) {
-                self.deploy(Revision::RECEIPTS).await?;
-                return self.deploy(revision).await.map(|()| revision);
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    async fn deploy(&self, revision: Revision) -> Result<()> {
+        let revisions = self.workers.revisions();
+        let revision = revisions[usize::try_from(number)? % revisions.len()];
         let mut deployed = self.deployed.lock().await;
-        while !deployed.contains(revision.app)
-            && let Some(request) = self.workers.deploy_request(revision)
-        {
-            match self.client.deploy(request).await {
-                Ok(_) => _ = deployed.insert(revision.app),
-                Err(error @ ClientError::Refused { code: tonic::Code::InvalidArgument, .. }) => {
-                    return Err(error).with_context(|| format!("cannot deploy the app `{}`", revision.app));
-                }
-                Err(_) => sleep(POLL_INTERVAL).await,
+        for needed in [Revision::RECEIPTS, revision] {
+            if deployed.insert(needed.app) {
+                self.workers.deploy(&self.client, needed).await?;
             }
         }
-        Ok(())
+        Ok(revision)
     }
 
     /// Retries until the start is acknowledged.
@@ -224,7 +207,7 @@ impl Orders {
         Some(session)
     }
 
-    /// `None` if the step has left no effect. Feature level 6 also lists the charges that have failed.
+    /// `None` if the step has left no effect.
     fn orphan(&self, step: &v1::AppAffectedStep) -> Option<Orphan> {
         let stays = step.fate == "uncompensated";
         let (has_effect, call) = if self.workers.are_attached() {
@@ -240,10 +223,11 @@ impl Orders {
         self.client.app_outputs(request).await?.try_collect().await
     }
 
-    /// Counts the unfinished sessions. This includes child sessions, which the clients do not otherwise observe.
+    /// Counts the unfinished orders. This includes child sessions, which the clients do not otherwise observe.
     async fn count_unfinished(&self) -> Option<u64> {
         let apps = self.client.list_apps().await.ok()?;
-        let revisions = apps.iter().flat_map(|app| &app.revisions);
+        let is_other = |name: &str| name == Revision::NAMES.app || Revision::RELAYS.iter().any(|it| it.app == name);
+        let revisions = apps.iter().filter(|app| !is_other(&app.name)).flat_map(|app| &app.revisions);
         // Only the revisions of attached workers have a version.
         let own = revisions.filter(|revision| revision.version.is_empty() != self.workers.are_attached());
         let count = own.map(|revision| revision.sessions).sum();

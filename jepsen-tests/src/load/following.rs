@@ -6,8 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures::StreamExt;
 use rekindle_proto::status::COMPACTED;
-use rekindle_proto::v1;
-use rekindle_proto::v1::session_event::Kind;
+use rekindle_proto::v1::{self, AppEventKind};
 use rekindle_rpc::ClientError;
 
 use super::commands::{Clients, FINAL_NAME_PREFIX, PREFIX};
@@ -20,7 +19,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub async fn follow(clients: Clients) -> Result<Log> {
     let (client, mut log, mut after) = (clients.client()?, Log::default(), Some(0));
     loop {
-        let mut watch = pin!(client.watch_sessions(PREFIX, after));
+        let mut watch = pin!(client.watch_all_sessions(PREFIX, after));
         while let Some(told) = watch.next().await {
             match told {
                 Ok(v1::Changes { revision, changes, .. }) => {
@@ -45,9 +44,9 @@ pub async fn follow(clients: Clients) -> Result<Log> {
 }
 
 fn change(told: v1::Change, seen: u64) -> Option<Change> {
-    let deed = match told.event?.kind? {
-        Kind::Started(_) => ChangeKind::Started,
-        Kind::Ended(_) => ChangeKind::Cancelled,
+    let deed = match told.app_event?.kind() {
+        AppEventKind::Started => ChangeKind::Started,
+        AppEventKind::Ended => ChangeKind::Cancelled,
         _ => return None,
     };
     Some(Change { index: told.revision, name: told.session, deed, seen })

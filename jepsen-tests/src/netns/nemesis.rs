@@ -1,5 +1,6 @@
 //! Injects faults, and checks that they took effect.
 
+use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -21,6 +22,7 @@ use super::upgrade::{self, Upgrade};
 use super::{attached, exhaustion, membership};
 use crate::checkers::stalls::End;
 use crate::faults::Fault;
+use crate::outside::live_workers;
 use crate::run::{ClusterAccess, FaultOutcome, Testbed};
 use crate::schedule::{PlannedFault, SeededRng};
 use crate::verdict::FaultRecord;
@@ -142,7 +144,7 @@ impl Nemesis {
                 self.kill_nodes(some[0], &some[..count])
             }
             Fault::KillAgent => restart(&self.site.agents[dice.below(self.site.agents.len())]),
-            Fault::KillWorker => kill_workers(dice).await,
+            Fault::KillWorker => kill_workers(ledger, dice).await,
             Fault::DiskFull => fill(node, planned.lasts).await,
             Fault::Exhaustion => exhaustion::exhaust(&self.site, dice).await,
             Fault::DiskFreeze => freeze(node, planned.lasts).await,
@@ -287,17 +289,18 @@ async fn pause(member: &Member, lasts: Duration) -> Result<FaultOutcome> {
     Ok((member.host.name.clone(), stood.then(|| format!("all {} threads were stopped", states.len()))))
 }
 
-/// Kills a worker of a deployment file, and one of an app.
-async fn kill_workers(dice: &mut SeededRng) -> Result<FaultOutcome> {
-    let (first, first_effect) = kill_worker(&["worker", "--rounds"], dice).await?;
-    let (second, second_effect) = kill_worker(&["app-worker"], dice).await?;
+/// Kills a worker that is running a role of a relay, and then any worker.
+async fn kill_workers(ledger: &Path, dice: &mut SeededRng) -> Result<FaultOutcome> {
+    let directory = ledger.parent().context("the ledger has no directory")?;
+    let (first, first_effect) = kill_worker(|| live_workers(directory), dice).await?;
+    let (second, second_effect) = kill_worker(|| find(&["app-worker"]), dice).await?;
     Ok((format!("{first} and {second}"), first_effect.or(second_effect)))
 }
 
-async fn kill_worker(arguments: &[&str], dice: &mut SeededRng) -> Result<FaultOutcome> {
+async fn kill_worker(search: impl Fn() -> Vec<u32>, dice: &mut SeededRng) -> Result<FaultOutcome> {
     let deadline = Instant::now() + WORKER_SEARCH_TIMEOUT;
     loop {
-        let workers = find(arguments);
+        let workers = search();
         if !workers.is_empty() {
             let pid = workers[dice.below(workers.len())];
             let killed = kill(Pid::from_raw(i32::try_from(pid)?), Signal::SIGKILL);

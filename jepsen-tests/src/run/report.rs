@@ -4,19 +4,22 @@ use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 
 use super::{Options, note};
-use crate::checkers::liveness::{self, RecoveryObservations, Span};
+use crate::checkers::liveness::{self, COMPLETED, RecoveryObservations, Span};
 use crate::checkers::names::{Answer, Call, Names};
-use crate::checkers::sessions::{self, ObservedSession};
+use crate::checkers::sessions::Reference;
 use crate::checkers::settling::Log;
 use crate::checkers::stalls::{self, End, Stalls};
 use crate::checkers::{CheckResult, apps, attached, linearizable, order, overlap, replicas, upgrades};
 use crate::faults::Fault;
 use crate::history::{Outcome, edn};
 use crate::load::apps::ledger;
-use crate::load::commands::{NameOperation, logged};
+use crate::load::apps::relay::ROLES;
+use crate::load::commands::{NameOperation, changes};
+use crate::load::sessions::REFERENCE;
+use crate::outside::WorkerAction;
 use crate::verdict::{FaultRecord, Verdict, guarded};
 use crate::{outside, timeline};
 
@@ -44,7 +47,7 @@ pub(super) struct Evidence {
 }
 
 pub(super) fn is_change(operation: &NameOperation) -> bool {
-    let acknowledged = matches!(operation.outcome, Outcome::Known(Answer::Started | Answer::Cancelled));
+    let acknowledged = matches!(operation.outcome, Outcome::Known(Answer::Started | Answer::Found | Answer::Cancelled));
     acknowledged && !matches!(operation.call, Call::Get { .. })
 }
 
@@ -55,22 +58,26 @@ fn judge_workers(options: &Options, aftermath: &RecoveryObservations) -> Result<
     let read = |name: &str| {
         outside::read(&folder, name).with_context(|| format!("the workers' event log of session `{name}` is missing"))
     };
-    let (calm, broken) = sessions::standing(&read("calm")?);
-    ensure!(broken.is_empty() && calm.len() == 3, "the fault-free reference session is inconsistent: {broken:?}");
+    let reference = Reference::read(&read(REFERENCE)?);
+    let reference = reference.map_err(|fault| anyhow!("the fault-free reference session is inconsistent: {fault}"))?;
+    ensure!(reference.roles() == ROLES.len(), "a role of the fault-free reference session has no log");
+    let mut restarts = 0;
     let mut all = [(); 3].map(|()| Ok(CheckResult::Holds { examined: 0 }));
     for (name, phase) in &aftermath.sessions {
-        let completed = phase == "completed";
+        let completed = phase == COMPLETED;
         // A session that never ran has no log.
         if !completed && !outside::path(&folder, name).exists() {
             continue;
         }
         let lines = read(name)?;
         let (overlap, workers) = (guarded(|| overlap::check(&lines)), guarded(|| upgrades::workers(&lines)));
-        let seen = [(ObservedSession { session: name.clone(), completed, lines }, calm.clone())];
-        for (so_far, this) in all.iter_mut().zip([guarded(|| sessions::check(&seen)), overlap, workers]) {
+        restarts += lines.iter().filter(|line| line.run > 1 && matches!(line.what, WorkerAction::Start { .. })).count();
+        let events = guarded(|| reference.check(name, &lines, completed));
+        for (so_far, this) in all.iter_mut().zip([events, overlap, workers]) {
             *so_far = so_far.clone().and_then(|so_far| Ok(so_far.and(this?)));
         }
     }
+    note(&format!("{} relay sessions, whose roles were restarted or moved {restarts} times", aftermath.sessions.len()));
     Ok(all)
 }
 
@@ -113,7 +120,7 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
         checked
             .push(("progress", guarded(AssertUnwindSafe(|| liveness::progress(&successes, &spans, limit, &stalls)))));
     }
-    checked.push(("order", guarded(AssertUnwindSafe(|| order::check(&Names, &logged(&settled), name)))));
+    checked.push(("order", guarded(AssertUnwindSafe(|| order::check(&Names, &changes(&settled), name)))));
     checked.push(("processes", guarded(AssertUnwindSafe(|| stalls::ends(&evidence.ends, &evidence.stalls)))));
     if !evidence.findings.is_empty() {
         checked.push(("processes", Ok(CheckResult::Violated(evidence.findings.clone()))));
@@ -135,8 +142,8 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
 
 /// When changes were acknowledged, in order.
 fn acknowledged_changes(operations: &[NameOperation]) -> Vec<u64> {
-    let changes = operations.iter().filter(|operation| is_change(operation));
-    let mut at: Vec<u64> = changes.map(|operation| operation.returned).collect();
+    let acknowledged = operations.iter().filter(|operation| is_change(operation));
+    let mut at: Vec<u64> = acknowledged.map(|operation| operation.returned).collect();
     at.sort_unstable();
     at
 }
@@ -155,9 +162,8 @@ fn summary(options: &Options, evidence: &Evidence) {
     let nanos = u64::try_from(calm_end.as_nanos()).unwrap_or(u64::MAX);
     let calm = evidence.operations.iter().filter(|operation| operation.returned < nanos).count();
     note(&format!(
-        "{} operations, {} sessions, {} operations/s before the first fault",
+        "{} operations, {} operations/s before the first fault",
         evidence.operations.len(),
-        evidence.aftermath.sessions.len(),
         calm as u128 * 1000 / calm_end.as_millis().max(1)
     ));
     note(&evidence.apps.summary());

@@ -1,75 +1,135 @@
-//! The invariants that are checked at every step of a simulation, one file each. The product's own assertions count
-//! too.
+//! Invariants that real nodes must satisfy at every step, one per file.
 
-use std::any::Any;
-use std::cell::{Cell, RefCell};
-use std::panic::{self, AssertUnwindSafe};
-use std::sync::Once;
+use std::collections::BTreeSet;
 
-pub(super) mod answers;
-pub(super) mod decisions;
-pub(super) mod disks;
-pub(super) mod growth;
-pub(super) mod incarnations;
-pub(super) mod limits;
-pub(super) mod memory;
-pub(super) mod messages;
-pub(super) mod orders;
-pub(super) mod outputs;
-pub(super) mod questions;
-pub(super) mod reachable;
-pub(super) mod replicas;
-pub(super) mod rollback;
-pub(super) mod steps;
-pub(super) mod versions;
+use rekindle_node::{LeaderTerm, Observer, RaftStatus};
 
-/// A violated invariant.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
-    /// The invariant's name; `assert` for the product's own assertions.
-    pub invariant: &'static str,
-    /// A description of the violation.
-    pub what: String,
+use self::decided::Decided;
+use self::leaders::Leaders;
+use self::logs::Logs;
+use super::coverage::Coverage;
+use super::node::Node;
+use super::violation::broken;
+use crate::load::commands::NameOperation;
+
+pub(super) mod completeness;
+pub(super) mod damage;
+pub(super) mod decided;
+pub(super) mod leaders;
+pub(super) mod linearizable;
+pub(super) mod logs;
+pub(super) mod requests;
+pub(super) mod states;
+
+/// The product's own assertions hold, and nothing panics.
+pub(super) const ASSERT: &str = "assert";
+/// A process only exits if a fault causes it.
+pub(super) const PROCESS: &str = "process";
+/// A healthy majority makes progress.
+pub(super) const PROGRESS: &str = "progress";
+/// Healed nodes converge to the same state.
+pub(super) const CONVERGENCE: &str = "convergence";
+/// Clients get replies that they can handle.
+pub(super) const CLIENTS: &str = "clients";
+/// App sessions pass the [checkers](crate::checkers::apps) of real runs.
+pub(super) const APPS: &str = "apps";
+
+/// Timers, schedules and the clocks of roles follow true time.
+pub(super) const TIME: &str = "time";
+
+/// The names of all invariants.
+pub(super) const ALL: [&str; 15] = [
+    TIME,
+    APPS,
+    ASSERT,
+    PROCESS,
+    PROGRESS,
+    CONVERGENCE,
+    CLIENTS,
+    completeness::NAME,
+    damage::NAME,
+    decided::NAME,
+    leaders::NAME,
+    linearizable::NAME,
+    logs::NAME,
+    requests::NAME,
+    states::NAME,
+];
+
+/// Observations of one run (process) of a node.
+#[derive(Debug, Default)]
+pub(super) struct NodeObservations {
+    now: Option<RaftStatus>,
+    /// The leader term of the last applied entry, if it was observed.
+    before: Option<LeaderTerm>,
+    /// Turns that the node has taken since it read corrupt data.
+    damaged: u32,
 }
 
-/// Ends the run with a violation of `invariant`.
-pub(super) fn broken(invariant: &'static str, what: String) -> ! {
-    panic::panic_any(Violation { invariant, what })
+/// State of the invariant checkers.
+#[derive(Default)]
+pub(super) struct Checks {
+    leaders: Leaders,
+    logs: Logs,
+    decided: Decided,
 }
 
-thread_local! {
-    /// Whether this thread's panics are captured as violations. `LAST_PANIC` holds the message of the last one.
-    static CAPTURE_PANICS: Cell<bool> = const { Cell::new(false) };
-    static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
-}
+impl Checks {
+    /// Checks a node that has just run. Returns a line for the trace, if any.
+    pub(super) fn look(
+        &mut self,
+        at: usize,
+        run: u32,
+        observer: &Observer,
+        seen: &mut NodeObservations,
+        coverage: &mut Coverage,
+    ) -> Option<String> {
+        let now = observer.now()?;
+        let last = seen.now.replace(now);
+        if last == Some(now) {
+            return None;
+        }
+        let applied = last.and_then(|last| last.applied);
+        let from = applied.map_or(0, |applied| applied + 1);
+        let entries = match observer.log(from) {
+            Ok(entries) => entries,
+            Err(error) => broken(logs::NAME, format!("n{} cannot read its log: {error}", at + 1)),
+        };
+        let before = seen.before.filter(|_| entries.first().is_some_and(|first| first.index == from));
+        self.logs.check(at, before, &entries);
+        let begins = self.leaders.check(&now, run);
+        if begins {
+            completeness::check(&now, from, &entries, &self.decided);
+        }
+        if now.applied > applied {
+            let done = entries.iter().take_while(|entry| Some(entry.index) <= now.applied);
+            let last = self.decided.check(at, now.leader_term, done);
+            coverage.snapshots += u64::from(last.is_none());
+            seen.before = last;
+            states::check(at, observer, &self.decided, false);
+        }
+        begins.then(|| format!("leads in term {}, with entries up to {:?}", now.leader_term.term, now.last_log))
+    }
 
-/// Runs a closure, and returns the first violation or panic as an error.
-pub(super) fn watched(run: impl FnOnce()) -> Result<(), Violation> {
-    static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let usual = panic::take_hook();
-        panic::set_hook(Box::new(move |info| {
-            if CAPTURE_PANICS.get() {
-                LAST_PANIC.with_borrow_mut(|said| *said = info.to_string());
-            } else {
-                usual(info);
+    /// Final checks, once all nodes have applied everything. Returns whether the client history could be checked within
+    /// the checker's limits.
+    pub(super) fn finish(&self, nodes: &[Node], heard: &[NameOperation]) -> bool {
+        for (at, node) in nodes.iter().enumerate() {
+            if let Some(observer) = node.observer() {
+                states::check(at, &observer, &self.decided, true);
             }
-        }));
-    });
-    CAPTURE_PANICS.set(true);
-    let outcome = panic::catch_unwind(AssertUnwindSafe(run));
-    CAPTURE_PANICS.set(false);
-    outcome.map_err(violation)
-}
+        }
+        linearizable::holds(heard, &self.decided.log)
+    }
 
-/// Takes the message of a panic on this thread that ended a task but not the run, if there was one since the last call.
-pub(super) fn said() -> Option<String> {
-    Some(LAST_PANIC.take()).filter(|said| !said.is_empty())
-}
-
-fn violation(payload: Box<dyn Any + Send>) -> Violation {
-    match payload.downcast::<Violation>() {
-        Ok(violation) => *violation,
-        Err(_) => Violation { invariant: "assert", what: LAST_PANIC.take() },
+    pub(super) fn count(&self, coverage: &mut Coverage) {
+        let reigns = self.leaders.reigns();
+        let terms: BTreeSet<u64> = reigns.clone().map(|leader_term| leader_term.term).collect();
+        let leaders = reigns.count() as u64;
+        coverage.leaders += leaders;
+        coverage.not_first += leaders.saturating_sub(terms.len() as u64);
+        coverage.entries += self.decided.count();
+        coverage.loads += self.decided.loads;
+        coverage.repeated += self.decided.requests.repeated;
     }
 }

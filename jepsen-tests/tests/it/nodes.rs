@@ -1,20 +1,20 @@
 //! The simulation of real nodes passes for the first seeds, and catches injected bugs.
 
-use rekindle_jepsen::search::{search_with, tell_with};
-use rekindle_jepsen::sim::Case;
-use rekindle_jepsen::sim::nodes::{CaseRunner, Coverage, Workload};
+use std::collections::BTreeSet;
+
+use rekindle_jepsen::search::{self, FaultFilter, tell};
+use rekindle_jepsen::sim::{Case, CaseRunner, Coverage, Workload, shrink};
 
 fn play(nodes: usize, mutant: Option<&str>) -> CaseRunner {
     let program = env!("CARGO_BIN_EXE_rekindle-jepsen").into();
-    CaseRunner { program, nodes, workload: Workload::Commands, mutant: mutant.map(str::to_owned) }
+    CaseRunner { program, nodes, workload: Workload::Names, mutant: mutant.map(str::to_owned) }
 }
 
-/// Runs the first seeds, which must all pass. `rekindle-jepsen sim --nodes 3 --apps --seeds N` runs more.
+/// Runs the first seeds, which must all pass. `rekindle-jepsen sim --orders --seeds N` runs more.
 fn search(play: &CaseRunner, seeds: u64) -> Coverage {
-    let run = |case: &Case, traced| play.run(case, traced);
-    let found = search_with(run, 1, seeds, 2, std::time::Duration::MAX);
+    let found = search::search(|case| play.run(case, false), 1, seeds, 2, std::time::Duration::MAX);
     if let Some((seed, _)) = found.failed {
-        panic!("{} nodes: {}", play.nodes, tell_with(run, &Case::from(seed)));
+        panic!("{} nodes: {}", play.nodes, tell(play, &Case::from(seed)));
     }
     assert_eq!((found.seeds, found.coverage.undecided), (seeds, 0));
     found.coverage
@@ -22,19 +22,19 @@ fn search(play: &CaseRunner, seeds: u64) -> Coverage {
 
 #[test]
 fn a_seed_with_app_sessions_passes() {
-    let met = search(&CaseRunner { workload: Workload::Apps, ..play(3, None) }, 1);
+    let met = search(&CaseRunner { workload: Workload::Orders, ..play(3, None) }, 1);
     assert!(met.app_sessions > 1, "{met}");
 }
 
 #[test]
 fn the_first_seeds_pass() {
-    let (with_apps, without_apps) = (20, 20);
-    let mut met = search(&CaseRunner { workload: Workload::Apps, ..play(3, None) }, with_apps);
-    assert!(met.app_sessions > with_apps && met.app_recoveries > 0 && met.loads > with_apps, "{met}");
-    met += &search(&play(3, None), without_apps);
+    let (with_orders, without_orders) = (20, 20);
+    let mut met = search(&CaseRunner { workload: Workload::Orders, ..play(3, None) }, with_orders);
+    assert!(met.app_sessions > with_orders && met.app_recoveries > 0 && met.loads > with_orders, "{met}");
+    met += &search(&play(3, None), without_orders);
     assert_eq!(met.missing(3), Vec::<String>::new(), "{met}");
     assert!(met.repeated > 0 && met.snapshots > 0 && met.damaged > 0, "{met}");
-    assert!(met.leaders > with_apps + without_apps, "{met}");
+    assert!(met.leaders > with_orders + without_orders, "{met}");
     search(&play(5, None), 8);
 }
 
@@ -93,6 +93,26 @@ fn regression_cases_pass() {
         let (nodes, case) = line.split_once(' ').expect("the number of nodes, and a case");
         let (play, case) = (play(nodes.parse().expect("a number"), None), Case::read(case).expect("a case"));
         let outcome = play.run(&case, false);
-        assert!(outcome.violation.is_none(), "{line}: {}", tell_with(|case, traced| play.run(case, traced), &case));
+        assert!(outcome.violation.is_none(), "{line}: {}", tell(&play, &case));
     }
+}
+
+#[test]
+fn the_fault_filter_keeps_only_the_named_faults() {
+    let play = play(3, None);
+    let kinds = FaultFilter::read("kill-leader, Pause", play.kinds()).expect("both are known");
+    let left = (1..100).map(Case::from).flat_map(|case| play.planned(&kinds.narrow(&case, play.planned(&case))));
+    assert_eq!(left.map(|(_, kind)| kind).collect::<BTreeSet<_>>(), ["KillLeader", "Pause"].map(str::to_owned).into());
+    assert!(FaultFilter::read("flood", play.kinds()).is_err_and(|error| error.contains("PowerLoss")));
+}
+
+/// This mutant needs no fault, so the shrunk case has none.
+#[test]
+fn a_failing_case_is_shrunk() {
+    let play = play(3, Some("AnswersForgotten"));
+    let case = (1..100).map(Case::from).find(|case| play.planned(case).len() == 2).expect("a seed with two faults");
+    let smallest = shrink(|case| play.run(case, false), &case);
+    assert_eq!(play.planned(&smallest), []);
+    assert_eq!(Case::read(&smallest.to_string()), Ok(smallest.clone()));
+    assert_eq!(play.run(&smallest, false).violation.map(|found| found.invariant), Some("requests"));
 }

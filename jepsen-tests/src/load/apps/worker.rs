@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use rekindle_sdk::{App, Context, Error, Result, RoleSettings, Step, idempotency_key};
 
-use super::ledger;
 use super::revisions::{Input, Revision, TIMER_MS};
+use super::{ledger, relay};
 use crate::checkers::apps::{DECLINED, Effect, Entry, PREPARATIONS, ROUNDS, preparations, receipt_key};
 
 /// A step returns this long after its effect, so that faults strike between an effect and its record.
@@ -22,7 +22,7 @@ static CRASHED: Mutex<BTreeSet<(String, u64)>> = Mutex::new(BTreeSet::new());
 pub async fn work(is_nondeterministic: bool) -> ExitCode {
     let settings = RoleSettings::default();
     let settings = if is_nondeterministic { settings.nondeterministic() } else { settings.checkpoint_every(2) };
-    App::without_protocol("orders")
+    relay::add_roles(App::without_protocol("orders"), is_nondeterministic)
         .role_with("shop", move |ctx: Context, input: Input| shop(ctx, input, is_nondeterministic), settings)
         .role("bank", bank)
         .role("clerk", clerk)

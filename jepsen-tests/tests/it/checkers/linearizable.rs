@@ -34,11 +34,29 @@ fn an_acknowledged_change_that_vanishes_is_rejected() {
 
 #[test]
 fn two_successful_starts_of_one_name_are_rejected() {
+    for (variant, answer) in [(0, Answer::Started), (1, Answer::Started), (1, Answer::Found)] {
+        let history = [
+            operation(0, start(0), Known(Answer::Started), (0, 50)),
+            operation(1, start(variant), Known(answer), (10, 40)),
+        ];
+        rejects(&judge(&history), "not linearizable");
+    }
+}
+
+#[test]
+fn two_successful_cancellations_of_one_name_are_rejected() {
     let history = [
-        operation(0, start(0), Known(Answer::Started), (0, 50)),
-        operation(1, start(1), Known(Answer::Started), (10, 40)),
+        operation(0, start(0), Known(Answer::Started), (0, 10)),
+        operation(0, cancel(), Known(Answer::Cancelled), (20, 30)),
+        operation(1, cancel(), Known(Answer::Cancelled), (20, 30)),
     ];
     rejects(&judge(&history), "not linearizable");
+}
+
+#[test]
+fn operations_without_a_response_do_not_count_as_checked() {
+    let history = [operation(0, start(0), Unknown, (0, 10)), operation(1, get(), Failed, (20, 30))];
+    assert_eq!(judge(&history), CheckResult::Holds { examined: 0 });
 }
 
 #[test]
@@ -48,7 +66,7 @@ fn reusing_the_name_of_an_ended_session_is_rejected() {
         operation(0, cancel(), Known(Answer::Cancelled), (20, 30)),
     ];
     let again = |answer| ended.iter().cloned().chain([operation(1, start(0), Known(answer), (40, 50))]);
-    accepts(&judge(&again(Answer::Ended).collect::<Vec<_>>()));
+    accepts(&judge(&again(Answer::Found).collect::<Vec<_>>()));
     rejects(&judge(&again(Answer::Started).collect::<Vec<_>>()), "not linearizable");
 }
 
@@ -114,6 +132,7 @@ fn constructed(seed: u64, count: u64) -> Vec<Operation<Call, Answer>> {
     let mut state = Name::Absent;
     let every = [
         Answer::Started,
+        Answer::Found,
         Answer::Cancelled,
         Answer::SeenOpen,
         Answer::SeenCancelled,

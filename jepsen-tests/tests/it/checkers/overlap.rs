@@ -1,44 +1,27 @@
-//! Tests of the checker that detects two concurrent processes of one role.
+//! Tests of the checker that detects two concurrent runs of one role.
 
 use rekindle_jepsen::checkers::overlap::check;
-use rekindle_jepsen::outside::{Line, WorkerAction};
+use rekindle_jepsen::outside::WorkerAction;
+use serde_json::Value;
 
-use crate::{accepts, rejects};
+use crate::{accepts, begins, line, rejects};
 
-fn line(at: u64, incarnation: u64, pid: u32, what: WorkerAction) -> Line {
-    let (session, role, host) = ("s".to_owned(), "A".to_owned(), "a1".to_owned());
-    Line { at, session, role, incarnation, pid, host, what }
+const ACTS: WorkerAction = WorkerAction::Finish { result: Value::Null };
+
+#[test]
+fn consecutive_runs_are_accepted() {
+    accepts(&check(&[line(1, 1, begins(0)), line(5, 1, ACTS), line(6, 2, begins(0)), line(9, 2, ACTS)]));
 }
 
-fn begins(alone: bool) -> WorkerAction {
-    WorkerAction::Start { base: 0, position: 0, alone }
+/// The lines have the same process id, because one worker hosts many runs.
+#[test]
+fn a_run_that_acts_after_its_successor_began_is_rejected() {
+    let lines = [line(1_000, 1, begins(0)), line(6_000, 2, begins(0)), line(9_000, 1, ACTS)];
+    rejects(&check(&lines), "acted 3 µs after run 2");
 }
 
 #[test]
-fn consecutive_processes_are_accepted() {
-    accepts(&check(&[
-        line(1, 1, 10, begins(true)),
-        line(5, 1, 10, WorkerAction::Ask),
-        line(6, 2, 11, begins(true)),
-        line(9, 2, 11, WorkerAction::Ask),
-    ]));
-}
-
-#[test]
-fn a_process_that_acts_after_its_successor_began_is_rejected() {
-    let lines =
-        [line(1_000, 1, 10, begins(true)), line(6_000, 2, 11, begins(true)), line(9_000, 1, 10, WorkerAction::Ask)];
-    rejects(&check(&lines), "acted 3 µs after incarnation 2");
-}
-
-#[test]
-fn two_processes_of_one_incarnation_are_rejected() {
-    let lines = [line(1, 1, 10, begins(true)), line(6, 1, 11, begins(true)), line(9, 1, 10, WorkerAction::Ask)];
-    rejects(&check(&lines), "process 10");
-}
-
-#[test]
-fn a_lock_that_another_process_holds_is_rejected() {
-    let lines = [line(1, 1, 10, begins(true)), line(6, 2, 11, begins(false))];
-    rejects(&check(&lines), "while another process of the role could act");
+fn a_lock_that_another_run_holds_is_rejected() {
+    let crowded = WorkerAction::Start { base: 0, alone: false, recovery: None };
+    rejects(&check(&[line(1, 1, begins(0)), line(6, 2, crowded)]), "while another run of the role could act");
 }

@@ -38,9 +38,11 @@ fn an_entry_is_attributed_to_its_acknowledged_or_only_possible_requester() {
     let log = log(&[(5, ChangeKind::Started)]);
     let unknown = |client, invoked| operation(client, start(0), Unknown, (invoked, invoked + 10));
     let heard = operation(9, start(0), Known(Answer::Started), (0, 10));
-    let answered = Operation { index: Some(5), ..heard.clone() };
-    assert_eq!(outcomes(&log, &[unknown(0, 0), answered]), [Failed, Known(Answer::Started)]);
-    assert_eq!(outcomes(&log, &[unknown(0, 0), heard]), [Unknown, Known(Answer::Started)]);
+    let found = operation(9, start(0), Known(Answer::Found), (0, 10));
+    assert_eq!(outcomes(&log, &[unknown(0, 0), heard.clone()]), [Failed, Known(Answer::Started)]);
+    assert_eq!(outcomes(&log, &[unknown(0, 0), found.clone()]), [Unknown, Known(Answer::Found)]);
+    let indexes: Vec<_> = log.settle(&[found, heard]).iter().map(|asked| asked.index).collect();
+    assert_eq!(indexes, [None, Some(5)]);
     assert_eq!(outcomes(&log, &[unknown(0, 0), unknown(1, 0)]), [Unknown, Unknown]);
     assert_eq!(outcomes(&log, &[unknown(0, 0), unknown(1, 16)]), [Known(Answer::Started), Failed]);
     assert_eq!(log.settle(&[unknown(0, 0)])[0].index, Some(5));
@@ -58,7 +60,9 @@ fn nothing_is_concluded_where_the_log_is_incomplete() {
 fn a_log_that_contradicts_the_responses_is_rejected() {
     let started = |outcome| [operation(0, start(0), outcome, (0, 10))];
     let heard = started(Known(Answer::Started));
-    accepts(&log(&[(5, ChangeKind::Started), (6, ChangeKind::Cancelled)]).check(&heard));
+    accepts(&log(&[(5, ChangeKind::Started)]).check(&heard));
+    rejects(&log(&[(5, ChangeKind::Started), (6, ChangeKind::Cancelled)]).check(&heard), "Cancelled by entry 6");
+    rejects(&log(&[]).check(&started(Known(Answer::Found))), "the log has no such entry");
     rejects(&log(&[]).check(&heard), "the log has no such entry");
     rejects(&log(&[(5, ChangeKind::Started), (6, ChangeKind::Started)]).check(&heard), "twice, by the entries 5 and 6");
     rejects(

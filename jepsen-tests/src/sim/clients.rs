@@ -11,13 +11,13 @@ use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
 use rekindle_rpc::Client;
 
-use super::super::invariants::broken;
 use super::agent::{Agent, Ledger};
 use super::coverage::Coverage;
 use super::invariants::{APPS, CLIENTS};
 use super::machine::Machine;
 use super::network::{Net, endpoint};
 use super::setting::Scenario;
+use super::violation::broken;
 use crate::checkers::CheckResult;
 use crate::checkers::names::Call;
 use crate::history::Outcome;
@@ -58,7 +58,7 @@ impl Load {
             history: Arc::new(History::new(Instant::now())),
             stop,
         };
-        let apps = setting.has_apps.then(|| start_agents(machine, &clients));
+        let apps = setting.has_orders.then(|| start_agents(machine, &clients));
         let orders = apps.as_ref().map(|(orders, _)| orders.clone());
         let load = Load {
             apps,
@@ -70,8 +70,7 @@ impl Load {
         };
         let count = setting.clients;
         load.run(machine, async move {
-            // The clients do not retry their first request, so wait for a leader.
-            while clients.client()?.find_leader().await.is_err() {}
+            clients.deploy().await?;
             let orders = try_join_all(orders.map(|orders| orders.run(CONCURRENT_APP_SESSIONS)));
             try_join3(clients.repeat_themselves(), clients.clone().run(count), orders).await.map(drop)
         });
@@ -159,7 +158,7 @@ impl Load {
         self.run(machine, async move {
             let client = clients.client()?;
             for name in names {
-                clients.carry_out(&client, number, Call::Get { name }, "").await?;
+                clients.carry_out(&client, number, Call::Get { name }).await?;
             }
             Ok(())
         });

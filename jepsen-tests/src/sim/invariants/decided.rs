@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use rekindle_node::{Content, LeaderTerm, LoggedEntry};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
+use rekindle_statemachine::apps::events::Kind;
 use rekindle_statemachine::apps::offloading::{RecordId, is_record_key};
 use rekindle_statemachine::codec::decode_entry;
-use rekindle_statemachine::events::{EmittedEvent, SessionEventKind};
 
 use super::broken;
 use super::requests::Requests;
@@ -86,7 +86,7 @@ impl Decided {
                     let applied = self.machine.apply_with(logged.index, &entry, records);
                     self.records.extend(applied.app_effects.iter().filter_map(written_record));
                     self.requests.check(&entry, &applied);
-                    self.log.changes.extend(applied.emitted.iter().filter_map(|event| change(logged.index, event)));
+                    self.log.changes.extend(applied.app_effects.iter().filter_map(|it| change(logged.index, it)));
                 }
                 Err(error) => broken(NAME, format!("entry {} cannot be read: {error}", logged.index)),
             },
@@ -99,12 +99,13 @@ fn written_record(effect: &AppEffect) -> Option<(Vec<u8>, Vec<u8>)> {
     is_record_key(key).then(|| (key.clone(), value.clone()))
 }
 
-fn change(index: u64, emitted: &EmittedEvent) -> Option<Change> {
-    let deed = match emitted.event.kind {
-        SessionEventKind::Started => ChangeKind::Started,
-        SessionEventKind::Ended { .. } => ChangeKind::Cancelled,
+fn change(index: u64, effect: &AppEffect) -> Option<Change> {
+    let AppEffect::Event(event) = effect else { return None };
+    let deed = match event.kind {
+        Kind::Started => ChangeKind::Started,
+        Kind::Ended { .. } => ChangeKind::Cancelled,
         _ => return None,
     };
-    let name = Some(emitted.session.0.clone()).filter(|name| name.starts_with(PREFIX))?;
+    let name = Some(event.id.0.clone()).filter(|name| name.starts_with(PREFIX))?;
     Some(Change { index, name, deed, seen: u64::MAX })
 }

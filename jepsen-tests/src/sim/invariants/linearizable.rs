@@ -4,14 +4,14 @@ use super::broken;
 use crate::checkers::names::{Call, Names};
 use crate::checkers::settling::Log;
 use crate::checkers::{CheckResult, linearizable, order};
-use crate::load::commands::{NameOperation, logged};
+use crate::load::commands::{NameOperation, changes};
 
 pub(crate) const NAME: &str = "linearizable";
 
 /// Checks the history. Returns whether the checker reached a result within its limits.
 pub(crate) fn holds(heard: &[NameOperation], log: &Log) -> bool {
     let (settled, name) = (log.settle(heard), |call: &Call| call.name().to_owned());
-    let answers = linearizable::check(&Names, &settled, name).and(order::check(&Names, &logged(&settled), name));
+    let answers = linearizable::check(&Names, &settled, name).and(order::check(&Names, &changes(&settled), name));
     match log.check(heard).and(answers) {
         CheckResult::Violated(findings) => broken(NAME, findings.join("\n")),
         CheckResult::Holds { .. } => true,

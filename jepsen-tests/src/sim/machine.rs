@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::runtime::{Builder, Runtime};
 
-use super::super::invariants::broken;
+use super::violation::broken;
 
 /// The wall clock of the machine that is running. On the clients' machine, this is true time.
 pub(super) fn wall_clock_ms() -> u64 {

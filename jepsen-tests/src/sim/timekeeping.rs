@@ -11,9 +11,9 @@ use rekindle_rpc::Client;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::super::invariants::broken;
 use super::invariants::{Checks, TIME};
 use super::machine::wall_clock_ms;
+use super::violation::broken;
 use super::world::World;
 use crate::schedule::SeededRng;
 
