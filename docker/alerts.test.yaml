@@ -7,7 +7,6 @@ tests:
     input_series:
       - {series: 'rekindle_app_sessions{job="nodes", instance="a", status="paused"}', values: 0x10 2x20}
       - {series: 'rekindle_app_sessions_stranded{job="nodes", instance="a", app="shop"}', values: 0x10 2x20}
-      - {series: 'rekindle_deployment_sessions_paused{job="nodes", instance="a"}', values: 0x31}
       - {series: 'rekindle_sessions_finished_total{job="nodes", instance="a", app="shop", status="completed"}', values: 0+9x31}
       - {series: 'rekindle_sessions_finished_total{job="nodes", instance="a", app="shop", status="failed"}', values: 0x20 1x10}
       - {series: 'rekindle_app_queue_age_seconds{job="nodes", instance="a", app="shop"}', values: 0+60x31}

@@ -4,7 +4,7 @@ groups:
   - name: rekindle
     rules:
       - alert: RekindleSessionsPaused
-        expr: max by (job) (rekindle_app_sessions{status="paused"} + ignoring (status) rekindle_deployment_sessions_paused) > 0
+        expr: max by (job) (rekindle_app_sessions{status="paused"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -24,7 +24,7 @@ groups:
         expr: sum by (job, app, status) (increase(rekindle_sessions_finished_total{status=~"failed|timed_out"}[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: 'Sessions of {{ or $labels.app "deployment files" }} ended as {{ $labels.status }}'
+          summary: 'Sessions of {{ $labels.app }} ended as {{ $labels.status }}'
           description: "`rekindle session list --status failed,timed_out` shows the reasons."
       - alert: RekindleQueueOld
         expr: max by (job, app) (rekindle_app_queue_age_seconds) > 600
