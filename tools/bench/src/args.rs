@@ -7,21 +7,12 @@ use clap::Subcommand;
 use crate::cluster::args::BenchCluster;
 use crate::history::BenchHistory;
 use crate::load::Kind;
-use crate::messages::args::BenchMessages;
 use crate::strategies::args::BenchStrategies;
 use crate::waiting::BenchWaiting;
 
 /// `bench`
 #[derive(Subcommand, Debug)]
 pub enum Bench {
-    /// Measure recovery time by crashing one worker repeatedly
-    Recovery {
-        /// Number of crashes to measure
-        #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
-        crashes: u32,
-    },
-    /// Measure message throughput, latency, memory, disk usage and recovery time with two workers
-    Messages(BenchMessages),
     /// Compare the cost of worker crashes under different recovery strategies
     Strategies(BenchStrategies),
     /// Create a data directory with many finished sessions, for `scale.py history`
@@ -30,9 +21,11 @@ pub enum Bench {
     /// Create a data directory with many waiting sessions, for `scale.py offloading`
     #[command(hide = true)]
     Waiting(BenchWaiting),
-    /// Run a worker for `bench strategies`
+    /// Run a worker on pipes for `bench strategies`
     #[command(hide = true)]
     Part {
+        /// The role to play
+        role: String,
         /// JSON file with the workload's steps and planned crashes
         #[arg(long)]
         plan: PathBuf,
@@ -46,28 +39,6 @@ pub enum Bench {
         #[arg(long)]
         steps: bool,
     },
-    /// Run a worker for `bench messages`
-    #[command(hide = true)]
-    Player {
-        /// Number of request-response rounds
-        #[arg(long)]
-        rounds: u64,
-        /// Payload size of each message, in bytes
-        #[arg(long)]
-        bytes: usize,
-        /// Crash the responding worker at this interval, in events; 0 disables crashes
-        #[arg(long)]
-        crash_every: u64,
-        /// Number of requests in flight
-        #[arg(long)]
-        under_way: u64,
-        /// File to append round-trip times to
-        #[arg(long)]
-        times: PathBuf,
-    },
-    /// Run the plain gRPC echo server for `bench messages`
-    #[command(hide = true)]
-    Echo,
     /// Check that a three-node cluster stays stable under heavy load. Exits with status 1 on an election, a failed
     /// commit, or a p99 commit latency above three times both the idle p99 and the disk's own p99
     Load {
@@ -80,14 +51,4 @@ pub enum Bench {
     },
     /// Measure writes, reads and leader failover on a three-node cluster, and compare with etcd if it is installed
     Cluster(BenchCluster),
-    /// Run a worker for `bench recovery`
-    #[command(hide = true)]
-    Worker {
-        /// Exit with an error after this many events (one more in odd incarnations); 0 disables crashes
-        #[arg(long)]
-        crash_every: u64,
-        /// File to append the crash, start and first-event timestamps to
-        #[arg(long)]
-        times: PathBuf,
-    },
 }

@@ -1,13 +1,15 @@
 //! `rekindle bench cluster`: write and read performance of three nodes, compared with three etcd nodes.
 //!
 //! Both systems run on this machine with default settings. The same loop drives them in alternating rounds, so background load affects both
-//! equally. In both, a write is acknowledged once a majority has it on disk, and reads are linearizable.
+//! equally. In both, a write is acknowledged once a majority has it on disk, and reads are linearizable. Rekindle's write is
+//! [the cheapest command](load::commit), and its read lists the apps.
 
 pub(crate) mod args;
 mod etcd;
 mod report;
 
-use std::collections::HashMap;
+use std::fs::File;
+use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -24,18 +26,16 @@ use rekindle_local::LocalNodes;
 use rekindle_local::secret;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_proto::v1;
-use rekindle_rpc::{Client, new_request_id};
+use rekindle_rpc::Client;
 use rekindle_statemachine::ids::NodeId;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use self::args::BenchCluster;
 use self::etcd::Etcd;
 use self::report::{Report, Row, gaps_of, name, text, write_files};
-use crate::floors;
 use crate::load::{self, TICK_MS};
 use crate::options::Global;
 use crate::scratch::Scratch;
@@ -46,8 +46,8 @@ const SHARED_CONNECTIONS: usize = 8;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of one attempt after the leader was killed; the next attempt uses another node.
 const FAILOVER_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(200);
-/// A session that is cancelled repeatedly: the smallest command that goes through the log and succeeds.
-const ENDED_SESSION: &str = "ended";
+/// The number of writes that measure the disk alone.
+const SYNC_SAMPLES: usize = 500;
 /// Clients that write while the leader is killed.
 const WRITERS: usize = 16;
 /// Pause between two kills, so that all nodes are back.
@@ -59,8 +59,6 @@ const KILL_INTERVAL: Duration = Duration::from_secs(4);
 pub(crate) enum Operation {
     /// Writes, one RPC each
     Write,
-    /// Writes over one stream per connection (Rekindle only)
-    Stream,
     /// Linearizable reads
     Read,
 }
@@ -142,7 +140,7 @@ pub(super) fn run(args: &BenchCluster, scratch: &Scratch, global: &Global, outpu
 
 impl Clusters {
     async fn measure(&mut self, args: &BenchCluster, folder: &Path) -> Result<Report> {
-        self.prepare().await.context("the cluster did not start")?;
+        self.leader().await.context("the cluster did not start")?;
         let whats = if args.what.is_empty() { Operation::value_variants() } else { &args.what };
         let pairs = whats.iter().flat_map(|what| args.clients.iter().map(move |clients| (*what, *clients)));
         let cases = pairs.flat_map(|(what, clients)| {
@@ -168,21 +166,7 @@ impl Clusters {
             let (system, loss) = (System::Rekindle, LeaderLoss::HandedOver);
             gaps.push(((system, loss), self.lose_leader(system, loss).await?));
         }
-        Ok(Report {
-            rows,
-            elections,
-            gaps: gaps_of(&gaps),
-            sync_us: floors::sync(folder)?,
-            call_us: floors::call().await?,
-        })
-    }
-
-    /// Registers the protocol that is read, and starts the session that is written to.
-    async fn prepare(&self) -> Result<()> {
-        let client = Client::connect(self.nodes.endpoints())?.with_secret(Some(&self.secret));
-        let protocol = load::register(&client, load::ring("Ring", 3)).await?;
-        client.start_session(load::session(ENDED_SESSION, &protocol, &["A", "B", "C"], v1::Mode::Restart)).await?;
-        Ok(())
+        Ok(Report { rows, elections, gaps: gaps_of(&gaps), sync_us: sync_time(folder)? })
     }
 
     fn systems(&self) -> Vec<System> {
@@ -194,9 +178,6 @@ impl Clusters {
         let mut all: Vec<(System, CaseResult)> = Vec::new();
         for _ in 0..args.rounds {
             for system in self.systems() {
-                if case.what == Operation::Stream && system == System::Etcd {
-                    continue;
-                }
                 let once = self.round(case, system, Duration::from_secs(args.seconds)).await?;
                 match all.iter_mut().find(|(known, _)| *known == system) {
                     Some((_, known)) => known.add(&once)?,
@@ -215,16 +196,7 @@ impl Clusters {
         let end = begin + span;
         let mut clients = JoinSet::new();
         for number in 0..case.clients {
-            let caller = callers[number % connections].clone();
-            match (case.what, caller) {
-                // One task per connection, which keeps that connection's share of the requests in flight.
-                (Operation::Stream, BenchClient::Rekindle(client)) if number < connections => {
-                    let under_way = (case.clients - number).div_ceil(connections);
-                    clients.spawn(stream(client, under_way, end));
-                }
-                (Operation::Stream, _) => {}
-                (what, caller) => drop(clients.spawn(ask(caller, what, end))),
-            }
+            clients.spawn(ask(callers[number % connections].clone(), case.what, end));
         }
         let mut measured = CaseResult::new()?;
         while let Some(asked) = clients.join_next().await {
@@ -357,17 +329,13 @@ impl Clusters {
 impl BenchClient {
     async fn ask(&mut self, what: Operation, within: Duration) -> Result<()> {
         match self {
-            BenchClient::Rekindle(client) if what == Operation::Read => drop(client.list_protocols(false).await?),
-            BenchClient::Rekindle(client) => client.cancel_session(write()).await?,
+            BenchClient::Rekindle(client) if what == Operation::Read => drop(client.list_apps().await?),
+            BenchClient::Rekindle(client) => load::commit(client).await?,
             BenchClient::Etcd(client) if what == Operation::Read => client.read(within).await?,
             BenchClient::Etcd(client) => client.write(within).await?,
         }
         Ok(())
     }
-}
-
-fn write() -> v1::CancelSessionRequest {
-    v1::CancelSessionRequest { session: ENDED_SESSION.to_owned(), ..Default::default() }
 }
 
 /// Sends requests one at a time until `end`. Returns the latencies and the number of failures.
@@ -383,34 +351,17 @@ async fn ask(mut caller: BenchClient, what: Operation, end: Instant) -> Result<(
     Ok((times, failed))
 }
 
-/// Writes over one stream until `end`, with `under_way` requests in flight.
-async fn stream(client: Client, under_way: usize, end: Instant) -> Result<(Histogram<u64>, u64)> {
-    let (mut times, mut failed) = (histogram()?, 0);
-    let (say, said) = mpsc::unbounded_channel();
-    let mut replies = client.execute(UnboundedReceiverStream::new(said)).await?;
-    let mut asked = HashMap::new();
-    let next = |asked: &mut HashMap<Vec<u8>, Instant>| {
-        let request_id = new_request_id().0.to_vec();
-        asked.insert(request_id.clone(), Instant::now());
-        let command = Some(v1::command_request::Command::CancelSession(write()));
-        say.send(v1::CommandRequest { request_id, command }).ok().context("a stream ended")
-    };
-    for _ in 0..under_way {
-        next(&mut asked)?;
+/// The median time to append 4 KiB to a file and sync it, in microseconds: a lower bound for any write on this machine.
+fn sync_time(folder: &Path) -> Result<u64> {
+    let mut file = File::create(folder.join("sync"))?;
+    let mut times = histogram()?;
+    for _ in 0..SYNC_SAMPLES {
+        let begin = Instant::now();
+        file.write_all(&[7; 4096])?;
+        file.sync_data()?;
+        times.record(micros(begin.elapsed()))?;
     }
-    while !asked.is_empty() {
-        let reply = timeout(REQUEST_TIMEOUT, replies.next()).await.context("a stream did not respond")?;
-        let reply = reply.context("a stream ended")??;
-        let begin = asked.remove(&reply.request_id).context("received a response without a request")?;
-        match reply.outcome {
-            Some(v1::command_reply::Outcome::Refusal(_)) => failed += 1,
-            _ => times.record(micros(begin.elapsed()))?,
-        }
-        if Instant::now() < end {
-            next(&mut asked)?;
-        }
-    }
-    Ok((times, failed))
+    Ok(times.value_at_quantile(0.5))
 }
 
 fn histogram() -> Result<Histogram<u64>> {

@@ -4,9 +4,9 @@
 //! election, and should slow the commits down no more than the disk itself explains.
 
 mod floor;
+mod idle_agent;
 mod kinds;
 mod probe;
-mod stand_in;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -136,16 +136,17 @@ async fn under(site: &Cluster, load: &str, each: Duration, press: impl Future<Ou
 }
 
 /// The cheapest command that goes through the log: one that is committed and then rejected.
-async fn commit(client: &Client) -> Result<(), ClientError> {
-    match cancel(client, "nobody").await {
+pub(super) async fn commit(client: &Client) -> Result<(), ClientError> {
+    match terminate(client, "nobody").await {
         Ok(()) | Err(ClientError::Refused { .. }) => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-async fn cancel(client: &Client, session: &str) -> Result<(), ClientError> {
-    let request = v1::CancelSessionRequest { session: session.to_owned(), ..Default::default() };
-    client.cancel_session(request).await
+async fn terminate(client: &Client, id: &str) -> Result<(), ClientError> {
+    let action = v1::AppAction::Terminate.into();
+    let request = v1::AppControlRequest { id: id.to_owned(), action, ..Default::default() };
+    client.control_app_session(request).await.map(drop)
 }
 
 /// The cluster's progress, according to the most advanced node.
@@ -298,42 +299,4 @@ fn text(report: &Report) -> String {
     };
     let headings = headings.map(str::to_owned).to_vec();
     columns(&std::iter::once(headings).chain(report.loads.iter().map(row)).collect::<Vec<_>>())
-}
-
-/// A protocol with `interactions` messages that go around a ring of three roles.
-pub(super) fn ring(name: &str, interactions: usize) -> String {
-    let mut text = format!("module {name};\nglobal protocol {name}(role A, role B, role C) {{\n");
-    for at in 0..interactions {
-        let roles = ["A", "B", "C"];
-        text.push_str(&format!("m{}() from {} to {};\n", at % 50, roles[at % 3], roles[(at + 1) % 3]));
-    }
-    text + "}\n"
-}
-
-/// Registers a single-module protocol, and returns its id.
-pub(super) async fn register(client: &Client, text: String) -> Result<String, ClientError> {
-    let path = "protocol.scr".to_owned();
-    let sources = vec![v1::Source { path: path.clone(), text }];
-    client.register_protocol(v1::RegisterProtocolRequest { sources, main: path, ..Default::default() }).await
-}
-
-/// The request that starts a session whose workers do nothing.
-pub(super) fn session(name: &str, protocol: &str, roles: &[&str], mode: v1::Mode) -> v1::StartSessionRequest {
-    let role = |name: &&str| v1::RoleSpec {
-        role: (*name).to_owned(),
-        mode: mode.into(),
-        command: vec!["true".to_owned()],
-        ..Default::default()
-    };
-    let spec = v1::SessionSpec {
-        retention: v1::Retention::Retained.into(),
-        roles: roles.iter().map(role).collect(),
-        max_restarts: 1_000,
-        window_ms: 1_000,
-        checkpoint_every: 1,
-        folder: "/".to_owned(),
-        ..Default::default()
-    };
-    let (session, protocol_id) = (name.to_owned(), protocol.to_owned());
-    v1::StartSessionRequest { session, protocol_id, spec: Some(spec), ..Default::default() }
 }

@@ -1,7 +1,7 @@
 //! `rekindle bench strategies`: the cost of crashes under each restart strategy.
 //!
-//! Every strategy runs the same workloads with the same seeded crashes: on a cluster of three nodes with two agents, as a deployment file
-//! and as an app, and, if Erlang is installed, as processes under Erlang supervisors. A run that stops making progress counts as stuck.
+//! Every strategy runs the same workloads with the same seeded crashes: as an app on a cluster of three nodes and one agent, as processes
+//! on [`pipes`], and, if Erlang is installed, under Erlang supervisors. A run that stops making progress counts as stuck.
 //! The leading comparison is that of [`rollbacks`]. With `--paper`, [`paper`] selects the runs and presents them.
 
 mod app;
@@ -16,31 +16,21 @@ mod rollbacks;
 mod site;
 mod workload;
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use rekindle_console::apps::random_id;
 use rekindle_console::runtime::block_on_agent;
-use rekindle_console::start::{prepare, random_session};
 use rekindle_console::terminal::output::Output;
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_local::{LocalSite, SiteConfig};
-use rekindle_proto::convert::closed::WireEnum;
-use rekindle_proto::v1;
-use rekindle_proto::v1::session_event::Kind as Event;
-use rekindle_protocol::recovery::policy::Mode;
 use rekindle_rpc::Client;
-use rekindle_statemachine::spec::Strategy;
 use serde::Serialize;
-use tokio::time::interval;
-use tokio_stream::StreamExt;
 
 use self::app::RoleCode;
 pub(super) use self::app::host as host_roles;
@@ -53,32 +43,22 @@ use self::rollbacks::Pair;
 use self::site::WebServer;
 pub(crate) use self::workload::Kind;
 use self::workload::Workload;
-use crate::neighbour::Neighbour;
 use crate::options::Global;
 use crate::scratch::Scratch;
 
-/// A run that is idle for this long, plus the longest work, is stuck.
+/// A run in Erlang that is idle for this long, plus the longest work, is stuck.
 const STUCK_TIMEOUT: Duration = Duration::from_millis(600);
 /// The timeout instead of `STUCK_TIMEOUT` for runs that cannot deadlock; it allows for a busy machine.
 const LONG_STUCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The directory, next to a run's marks file, that has one file for each crash that has happened.
 const CRASHES_DIRECTORY: &str = "spent";
-/// The configurations to compare: a name, the strategy, and the recovery mode of all roles.
-const STRATEGIES: [(&str, Strategy, Mode); 6] = [
-    ("protocol", Strategy::Protocol, Mode::Stateless),
-    ("protocol, workers start over", Strategy::Protocol, Mode::Restart),
-    (RESTART_ALL, Strategy::AllForOne, Mode::Checkpoint),
-    ONE_FOR_ONE,
-    ("rest-for-one", Strategy::RestForOne, Mode::Restart),
-    (ALL_FOR_ONE, Strategy::AllForOne, Mode::Restart),
-];
-const ONE_FOR_ONE: (&str, Strategy, Mode) = ("one-for-one", Strategy::OneForOne, Mode::Restart);
-/// The recovery line in an app whose roles are nondeterministic and save a checkpoint after every event.
-const AS_APP: &str = "protocol, as an app";
+/// The apps to compare, whose roles are nondeterministic: a name, the checkpoint interval, and whether a crash restarts all roles.
+const APP_STRATEGIES: [(&str, Option<usize>, bool); 3] =
+    [("protocol", Some(1), false), ("protocol, workers start over", None, false), (RESTART_ALL, Some(1), true)];
 /// The baseline: workers save a checkpoint after every event, and all restart from the last common one.
 const RESTART_ALL: &str = "restart-all from checkpoint";
 /// The baseline for workers that save nothing.
-const ALL_FOR_ONE: &str = "all-for-one";
+const ALL_FOR_ONE: &str = pipes::Strategy::AllForOne.name();
 
 /// One run.
 #[derive(Clone, Debug, Serialize)]
@@ -94,8 +74,6 @@ struct Run {
     run: usize,
     outcome: Outcome,
     ms: f64,
-    /// The time until all roles were running, if known.
-    launch_ms: Option<f64>,
     /// The number of process starts beyond each role's first.
     restarted: u64,
     /// Events that were done again.
@@ -111,7 +89,7 @@ enum Outcome {
     Done,
     /// The run stopped making progress.
     Deadlock,
-    /// A role repeatedly violated the protocol.
+    /// A role got a message that the protocol does not allow there.
     Violation,
 }
 
@@ -163,8 +141,8 @@ pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, ou
     let with_crashes: Vec<Case> = cases.iter().filter(|case| !case.crashes.is_empty()).cloned().collect();
     if args.only_rollbacks {
         ensure!(!with_crashes.is_empty(), "--only-rollbacks needs a crash\nhint: use --crashes 4");
-        let (pairs, ..) = on_two_agents(&with_crashes, &[], &[], scratch, global)?;
-        let report = Report::new(args.seed, args.length, &pairs, &[], &BTreeMap::new(), Vec::new());
+        let (pairs, ..) = play_all(&with_crashes, &[], &[], scratch, global)?;
+        let report = Report::new(args.seed, args.length, &pairs, &[], Vec::new());
         publish(&report, &pairs, &[], args, output)?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -172,16 +150,15 @@ pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, ou
     let line_cases: Vec<Case> = line_cases.collect();
     // Run Erlang concurrently: both systems mostly wait, and this way they see the same machine conditions.
     let in_erlang = erlang::ErlangRun::start(&cases, &erlang::STRATEGIES, scratch.path())?;
-    let pipes_ms = on_pipes(&cases, scratch)?;
-    let (pairs, mut runs, lines) = on_two_agents(&with_crashes, &cases, &line_cases, scratch, global)?;
+    let (pairs, mut runs, lines) = play_all(&with_crashes, &cases, &line_cases, scratch, global)?;
     match in_erlang {
         Some(playing) => runs.extend(playing.finish(scratch)?),
         None => say("skipping Erlang: `erlc` is not installed"),
     }
     let lines_are_equal = lines.iter().all(|comparison| comparison.differences.is_empty());
-    let report = Report::new(args.seed, args.length, &pairs, &runs, &pipes_ms, lines);
+    let report = Report::new(args.seed, args.length, &pairs, &runs, lines);
     publish(&report, &pairs, &runs, args, output)?;
-    ensure!(lines_are_equal, "an app and a deployment file got different recovery lines for the same crash");
+    ensure!(lines_are_equal, "an app did not roll back to the recovery line of `protocol plan`");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -201,10 +178,11 @@ struct Case {
     kind: Kind,
     workload: Workload,
     crashes: Vec<Crash>,
-    /// This field and the next two are documented on [`Plan`].
+    /// This field and the next are documented on [`Plan`].
     checkpoint_every: Option<usize>,
-    kills_all: bool,
     settled_marks: Option<u64>,
+    /// Whether an app answers a crash by restarting all its roles.
+    restarts_all: bool,
     /// Whether an app's workers outlive its sessions, as they do by default. Otherwise each start of a role starts a process.
     keeps_workers: bool,
     /// The code of an app's roles.
@@ -237,7 +215,7 @@ impl Case {
             workload,
             crashes,
             checkpoint_every: Some(1),
-            kills_all: false,
+            restarts_all: false,
             settled_marks: None,
             keeps_workers: false,
             code: RoleCode::Nondeterministic,
@@ -250,12 +228,13 @@ impl Case {
     /// A case without work, in which a role crashes before a step, once the other roles are blocked or have finished.
     fn settled(kind: Kind, (role, step): (usize, usize), checkpoint_every: Option<usize>, site: u16) -> Self {
         let workload = Workload::new(kind);
+        let events: usize = workload.events_without(role, step).into_iter().sum();
         Case {
             kind,
             crashes: vec![Crash { role: workload.roles[role].clone(), step, after: Duration::ZERO }],
             checkpoint_every,
-            kills_all: false,
-            settled_marks: Some(workload.roles.len() as u64 + workload.events_without(role, step)),
+            restarts_all: false,
+            settled_marks: Some((workload.roles.len() + events) as u64),
             keeps_workers: false,
             code: RoleCode::Nondeterministic,
             workload,
@@ -263,6 +242,11 @@ impl Case {
             unit_ms: 0,
             site,
         }
+    }
+
+    /// The `strategy` of its app.
+    fn strategy(&self) -> &'static str {
+        if self.restarts_all { ALL_FOR_ONE } else { "protocol" }
     }
 
     fn unit(&self) -> Duration {
@@ -279,10 +263,9 @@ impl Case {
     /// Writes the plan for the workers, and an empty marks file.
     fn plan(&self, folder: &Path) -> Result<RunFiles> {
         // A directory for each run: the workers of a cancelled run may still be alive.
-        let folder = folder.join(random_session());
+        let folder = folder.join(random_id());
         let (plan, marks, spent) = (folder.join("plan"), folder.join("marks"), folder.join(CRASHES_DIRECTORY));
         std::fs::create_dir_all(&spent)?;
-        std::fs::create_dir(folder.join(part::RUNNING_DIRECTORY))?;
         std::fs::write(&marks, "")?;
         let known = Plan {
             steps: self.workload.steps(),
@@ -291,7 +274,6 @@ impl Case {
             site: self.site,
             crashes: self.crashes.clone(),
             checkpoint_every: self.checkpoint_every,
-            kills_all: self.kills_all,
             settled_marks: self.settled_marks,
             marks: marks.clone(),
             spent,
@@ -312,7 +294,6 @@ impl Case {
             run: self.run,
             outcome,
             ms,
-            launch_ms: None,
             restarted: counts.starts.saturating_sub(self.workload.roles.len() as u64),
             redone: (counts.sent + counts.received).saturating_sub(self.workload.events()),
             bytes_again: counts.sent.saturating_sub(messages) * part::PAYLOAD_BYTES as u64,
@@ -327,11 +308,6 @@ impl Counts {
         let count = |mark: char| marks.matches(mark).count() as u64;
         ensure!(count('w') == 0, "a worker received a message that was never sent");
         Ok(Counts { starts: count('s'), sent: count('m'), received: count('r'), worked: count('k'), hit })
-    }
-
-    /// Whether a role has crashed, and every crash has had its restart. Until then, an idle run may only be waiting for a process.
-    fn has_restarted(&self, case: &Case) -> bool {
-        self.hit > 0 && self.starts >= case.workload.roles.len() as u64 + self.hit
     }
 
     /// A run that has ended must have had all its messages and crashes.
@@ -351,14 +327,13 @@ fn on_a_cluster<T>(
     folder: &Path,
     scratch: &Scratch,
     global: &Global,
-    work: impl AsyncFnOnce(&LocalSite, &Client) -> Result<T>,
+    work: impl AsyncFnOnce(&Client) -> Result<T>,
 ) -> Result<T> {
     block_on_agent(async {
-        let (told, _faults) = tokio::sync::mpsc::unbounded_channel();
-        let site = LocalSite::start(SiteConfig::new(folder.join("site"), &global.log), told).await?;
+        let site = LocalSite::start(SiteConfig::new(folder.join("site"), &global.log)).await?;
         let played = async {
             let client = site.client()?.with_timeout(global.timeout.max(Duration::from_secs(60)));
-            work(&site, &client).await
+            work(&client).await
         };
         let played = scratch.unless_interrupted(Box::pin(played)).await;
         site.stop().await;
@@ -366,7 +341,7 @@ fn on_a_cluster<T>(
     })
 }
 
-fn on_two_agents(
+fn play_all(
     rollback_cases: &[Case],
     cases: &[Case],
     line_cases: &[Case],
@@ -374,25 +349,18 @@ fn on_two_agents(
     global: &Global,
 ) -> Result<(Vec<Pair>, Vec<Run>, Vec<Comparison>)> {
     let folder = scratch.path();
-    on_a_cluster(folder, scratch, global, async |site, client| {
-        let _second = Neighbour::start(site, folder, client).await?;
+    on_a_cluster(folder, scratch, global, async |client| {
         let mut runs = Vec::new();
         for (number, case) in cases.iter().enumerate() {
-            for by in STRATEGIES {
-                let run = play(client, case, by, folder, &case.plan(folder)?).await?;
-                // If the protocol strategy gets stuck, later measurements would be meaningless.
-                let (name, strategy, _) = by;
-                ensure!(
-                    run.outcome == Outcome::Done || strategy != Strategy::Protocol,
-                    "{:?} with {} crashes got stuck under `{name}`: {:?}",
-                    case.kind,
-                    case.crashes.len(),
-                    case.crashes
-                );
-                runs.push(run);
+            for (name, checkpoint_every, restarts_all) in APP_STRATEGIES {
+                let case = Case { checkpoint_every, restarts_all, ..case.clone() };
+                let deployed = app::deploy(client, &case, folder).await?;
+                let run = app::play(client, &case, &deployed, &case.plan(folder)?).await?;
+                runs.push(Run { strategy: name.to_owned(), ..run });
             }
-            let deployed = app::deploy(client, case, folder).await?;
-            runs.push(app::play(client, case, &deployed, &case.plan(folder)?).await?);
+            for strategy in pipes::Strategy::ALL {
+                runs.push(pipes::play(case, strategy, &case.plan(folder)?).await?);
+            }
             if number % 10 == 9 {
                 say(&format!("{} of {} cases", number + 1, cases.len()));
             }
@@ -408,99 +376,6 @@ fn on_two_agents(
     })
 }
 
-async fn play(
-    client: &Client,
-    case: &Case,
-    by: (&str, Strategy, Mode),
-    folder: &Path,
-    files: &RunFiles,
-) -> Result<Run> {
-    let (name, strategy, mode) = by;
-    let can_miss = matches!(strategy, Strategy::OneForOne | Strategy::RestForOne);
-    let RunFiles { plan, marks } = files;
-    let mut deployment = format!(
-        "protocol = \"work.scr\"\nrecovery = \"{}\"\nmax_restarts = 1000\n\
-         backoff = {{ first = \"1ms\", most = \"1ms\" }}\n",
-        strategy.word()
-    );
-    let program = std::env::current_exe()?;
-    for role in &case.workload.roles {
-        let _ = writeln!(
-            deployment,
-            "roles.{role} = {{ recovery = \"{}\", command = [\"{}\", \"bench\", \"part\", \"--plan\", \"{}\"] }}",
-            mode.word(),
-            program.display(),
-            plan.display()
-        );
-    }
-    std::fs::write(folder.join("work.scr"), case.workload.protocol())?;
-    std::fs::write(folder.join("work.toml"), deployment)?;
-    let prepared = prepare(&folder.join("work.toml"), &[])?;
-    let session = random_session();
-    let begin = Instant::now();
-    prepared.start(client, &session).await?;
-    let (outcome, launched) = ends(client, &session, marks, case, can_miss).await?;
-    let ms = as_ms(begin.elapsed());
-    if outcome != Outcome::Done {
-        client.cancel_session(v1::CancelSessionRequest { session, ..Default::default() }).await?;
-    }
-    let launch_ms = launched.map(|launched| as_ms(launched - begin));
-    let counts = Counts::read(marks)?;
-    if outcome == Outcome::Done {
-        counts.check_complete(case, name)?;
-    }
-    Ok(Run { launch_ms, ..case.result("rekindle", name, (outcome, ms), &counts) })
-}
-
 fn as_ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1_000.0
-}
-
-/// Waits until a session ends, or is idle for too long. Also returns the time at which all its roles were running.
-async fn ends(
-    client: &Client,
-    session: &str,
-    marks: &Path,
-    case: &Case,
-    can_miss: bool,
-) -> Result<(Outcome, Option<Instant>)> {
-    let mut events = pin!(client.watch_session(session, 0));
-    let mut look = interval(Duration::from_millis(20));
-    let (mut launched, mut last) = (None, (0, Instant::now()));
-    loop {
-        tokio::select! {
-            event = events.next() => match event.transpose()?.and_then(|event| event.kind) {
-                Some(Event::Running(_)) => launched = Some(Instant::now()),
-                Some(Event::Ended(ended)) => {
-                    ensure!(ended.outcome() == v1::Outcome::Completed, "a session failed: {}", ended.reason);
-                    return Ok((Outcome::Done, launched));
-                }
-                // A pause means a violation: a deadlock would reach this benchmark's timeout before the cluster detects it.
-                Some(Event::Paused(_)) => return Ok((Outcome::Violation, launched)),
-                _ => {}
-            },
-            _ = look.tick() => {
-                let (length, idle) = (std::fs::metadata(marks)?.len(), last.1.elapsed());
-                if length != last.0 {
-                    last = (length, Instant::now());
-                } else if idle > case.patience(can_miss)
-                    && (idle > case.patience(false) || Counts::read(marks)?.has_restarted(case))
-                {
-                    return Ok((Outcome::Deadlock, launched));
-                }
-            }
-        }
-    }
-}
-
-/// Milliseconds that the same workers take on plain pipes without crashes, by workload and unit.
-fn on_pipes(cases: &[Case], scratch: &Scratch) -> Result<BTreeMap<(Kind, u64), Vec<f64>>> {
-    let mut times: BTreeMap<(Kind, u64), Vec<f64>> = BTreeMap::new();
-    for case in cases.iter().filter(|case| case.crashes.is_empty()) {
-        scratch.go_on()?;
-        let plan = case.plan(scratch.path())?.plan;
-        let took = pipes::run(&case.workload.roles, &plan)?;
-        times.entry((case.kind, case.unit_ms)).or_default().push(as_ms(took));
-    }
-    Ok(times)
 }

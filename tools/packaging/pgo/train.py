@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 import rekindle
-from tools.cluster import TIMEOUT, Cluster, Commands, binary
+from tools.cluster import TIMEOUT, Cluster, binary
 
 from .workflows import app
 
@@ -40,8 +40,6 @@ def main() -> None:
         asyncio.run(serve(cluster.endpoints))
     # Hosted workers, messages, checkpoints, replays and rollbacks.
     subprocess.run([sys.executable, "-m", "tools.generator", binary(), "--programs", str(GENERATED_PROGRAMS)], check=True)
-    # The deployment engine.
-    Commands().cli("bench", "messages", "--apart", "--rounds", 2000, "--bytes", 100, "--retention", "retained")
 
 
 if __name__ == "__main__":

@@ -8,11 +8,9 @@ use crate::harness::support::{Running, processes_with, rekindle, wait_for};
 
 #[test]
 fn an_interrupted_benchmark_leaves_nothing_behind() {
-    let endless: [&[&str]; 5] = [
+    let endless: [&[&str]; 3] = [
         &["cluster", "write", "--clients", "1", "--seconds", "600"],
         &["load", "--seconds", "600"],
-        &["messages", "--rounds", "100000000"],
-        &["recovery", "--crashes", "10000"],
         &["strategies", "ring", "--crashes", "2", "--runs", "100"],
     ];
     for arguments in endless {

@@ -16,13 +16,7 @@ fn protocol_recovery_always_completes_and_redoes_no_unnecessary_work() {
         found.unwrap_or_else(|| panic!("no row for {workload}, {strategy}: {report}"))
     };
     for workload in ["ring", "crawler"] {
-        for strategy in [
-            "protocol",
-            "protocol, as an app",
-            "protocol, workers start over",
-            "restart-all from checkpoint",
-            "all-for-one",
-        ] {
+        for strategy in ["protocol", "protocol, workers start over", "restart-all from checkpoint", "all-for-one"] {
             let row = of(workload, strategy);
             assert_eq!(
                 (&row["deadlocks"], &row["violations"]),
@@ -35,6 +29,11 @@ fn protocol_recovery_always_completes_and_redoes_no_unnecessary_work() {
             0.0,
             "whoever goes on from its state does nothing again: {report}"
         );
+    }
+    for strategy in ["one-for-one", "rest-for-one"] {
+        let row = of("ring", strategy);
+        let stuck: u64 = ["deadlocks", "violations"].iter().map(|key| row[key].as_u64().expect("a count")).sum();
+        assert_eq!(stuck, 1, "{strategy} leaves the ring stuck: {report}");
     }
     let rollbacks = report["rollbacks"].as_array().expect("rollbacks");
     assert_eq!(rollbacks.len(), 4, "two workloads, without and with checkpoints: {report}");

@@ -18,9 +18,8 @@ pub(super) struct Report {
     /// The number of Rekindle elections while the rows were measured, during which no node was killed.
     pub(super) elections: u64,
     pub(super) gaps: Vec<Gap>,
-    /// See [`floors`](crate::floors).
+    /// The time of a synced write without any cluster.
     pub(super) sync_us: u64,
-    pub(super) call_us: u64,
 }
 
 #[derive(Serialize)]
@@ -109,11 +108,10 @@ fn of(system: System) -> &'static str {
 }
 
 impl Report {
-    /// A row's throughput relative to etcd's in the same case. etcd has no streams, so those are compared with its unary writes.
+    /// A row's throughput relative to etcd's in the same case.
     fn ratio(&self, row: &Row) -> Option<f64> {
-        let what = if row.what == Operation::Stream { Operation::Write } else { row.what };
         let is_its = |other: &&Row| {
-            let same = (other.what, other.clients, other.connections) == (what, row.clients, row.connections);
+            let same = (other.what, other.clients, other.connections) == (row.what, row.clients, row.connections);
             other.system == System::Etcd && row.system != System::Etcd && same
         };
         Some(row.per_second / self.rows.iter().find(is_its)?.per_second)
@@ -153,7 +151,7 @@ pub(super) fn text(report: &Report) -> String {
             "{system}: the next write after the leader {how} took {median_ms:.0} ms (median of {kills}, at most {max_ms:.0} ms)"
         );
     }
-    let _ = writeln!(text, "floors: a synced write of 4 KiB {} us, a gRPC echo {} us", report.sync_us, report.call_us);
+    let _ = writeln!(text, "floor: a synced write of 4 KiB takes {} us", report.sync_us);
     text + "every write is synced on two of three disks before it is answered; every read is confirmed by two of three nodes\n"
 }
 

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use rekindle_console::apps::app_file::{self, AppFile};
+use rekindle_console::apps::random_id;
 use rekindle_console::runtime::block_on_one_thread;
-use rekindle_console::start::random_session;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_sdk::{App, Context, RoleSettings};
@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use super::part::{Plan, receipt, stamped};
 use super::workload::Step;
-use super::{AS_APP, Case, Counts, LONG_STUCK_TIMEOUT, Outcome, Run, RunFiles, as_ms};
+use super::{Case, Counts, LONG_STUCK_TIMEOUT, Outcome, Run, RunFiles, as_ms};
 
 const PROTOCOL_FILE: &str = "work.scr";
 /// The longest that an agent delays the restart of a role which keeps failing.
@@ -42,7 +42,7 @@ pub(super) enum RoleCode {
 /// Deploys a case's workload, and returns the name of its app.
 pub(super) async fn deploy(client: &Client, case: &Case, directory: &Path) -> Result<String> {
     // Cases with other code or intervals can run at once, and must not kill each other's workers.
-    let name = format!("{:?}{:?}{}", case.kind, case.code, case.checkpoint_every.unwrap_or(0));
+    let name = format!("{:?}{:?}{}-{}", case.kind, case.code, case.checkpoint_every.unwrap_or(0), case.strategy());
     let request = match case.code {
         RoleCode::PythonSteps => python_revision(case, &name, &directory.join(&name)).await?,
         RoleCode::Nondeterministic | RoleCode::Steps => revision(case, &name, directory)?,
@@ -53,7 +53,7 @@ pub(super) async fn deploy(client: &Client, case: &Case, directory: &Path) -> Re
 /// Runs one session of a case.
 pub(super) async fn play(client: &Client, case: &Case, app: &str, files: &RunFiles) -> Result<Run> {
     let app = app.to_owned();
-    let (id, input) = (random_session(), Some(Payload::json(serde_json::to_string(&files.plan)?).into()));
+    let (id, input) = (random_id(), Some(Payload::json(serde_json::to_string(&files.plan)?).into()));
     let begin = Instant::now();
     client.start_app_session(v1::AppStartRequest { app, id: id.clone(), input, ..Default::default() }).await?;
     let end = client.wait_app_session(v1::AppWaitRequest { id, or_paused: true, details: false });
@@ -64,8 +64,8 @@ pub(super) async fn play(client: &Client, case: &Case, app: &str, files: &RunFil
     let ms = as_ms(begin.elapsed());
     ensure!(session.status() == v1::AppStatus::Completed, "{} did not complete: {}", described(), session.reason);
     let counts = Counts::read(&files.marks)?;
-    counts.check_complete(case, AS_APP)?;
-    let run = case.result("rekindle", AS_APP, (Outcome::Done, ms), &counts);
+    counts.check_complete(case, case.strategy())?;
+    let run = case.result("rekindle", case.strategy(), (Outcome::Done, ms), &counts);
     if case.code == RoleCode::Nondeterministic {
         return Ok(run);
     }
@@ -93,6 +93,7 @@ fn revision(case: &Case, name: &str, directory: &Path) -> Result<v1::DeployReque
     let manifest = json!({
         "name": name, "protocol": PROTOCOL_FILE, "command": command,
         "max_restarts": 1000, "evict_after_ms": 0, "on_orphan": "pause", "commit": "pipelined",
+        "strategy": case.strategy(),
         "roles": case.workload.roles.iter().map(settings).collect::<Map<_, _>>(),
     });
     let sources = [(PROTOCOL_FILE.to_owned(), case.workload.protocol())].into();
@@ -111,7 +112,6 @@ pub(crate) fn host(roles: &[String], has_steps: bool) -> Result<ExitCode> {
 
 async fn role(ctx: Context, plan: PathBuf, has_steps: bool) -> rekindle_sdk::Result {
     let (plan, position) = (Arc::new(Plan::read(&plan)?), ctx.restored::<usize>()?.unwrap_or(0));
-    let _running = plan.enrol()?;
     let marks = plan.note_start(ctx.role(), position)?;
     let steps = plan.steps.get(ctx.role()).context("no such role")?;
     for (number, step) in steps.iter().enumerate().skip(position) {

@@ -27,7 +27,7 @@ pub struct BenchStrategies {
     /// Number of times the workload is repeated within one session
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) length: u16,
-    /// Number of crash points per workload at which an app and a deployment file must get the same recovery line
+    /// Number of crash points per workload at which an app must get the recovery line of `protocol plan`
     #[arg(long, default_value_t = 10)]
     pub(crate) lines: usize,
     /// Only count the work that apps redo in rollbacks; skip the timed strategies and --lines

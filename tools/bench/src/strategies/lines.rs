@@ -1,24 +1,24 @@
-//! Checks that applications and deployment files get the same recovery line for the same failure of a worker.
+//! Checks that an app rolls back to the recovery line that `rekindle protocol plan` computes for the same failure of a worker.
 //!
 //! A recovery line depends on the positions of all roles, so the failing role first waits until the others are blocked. The workers record
-//! the positions at which they resume, so the check does not rely on either engine's own report.
+//! the positions at which they resume, so the check does not rely on the agent's own report.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rekindle_protocol::recovery::policy::Mode;
+use rekindle_protocol::recovery::plan::{PlanFailure, PlanInput, PlanRole, plan};
+use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 use rekindle_rpc::Client;
-use rekindle_statemachine::spec::Strategy;
 use serde::Serialize;
 
 use super::part::{Crash, STARTS_FILE};
 use super::rollbacks::interval_text;
-use super::workload::{Kind, Workload};
-use super::{Case, Outcome, RunFiles, app, play};
+use super::workload::{Kind, Step, Workload};
+use super::{Case, RunFiles, app};
 
 /// The checkpoint intervals, in events. With a checkpoint at every event, a failure would never roll another role back.
 const CHECKPOINT_INTERVALS: [usize; 2] = [3, 4];
@@ -43,17 +43,17 @@ pub(super) struct Difference {
     role: String,
     position: usize,
     checkpoint_every: Option<usize>,
-    deployment: Line,
+    planned: Line,
     app: Line,
 }
 
 impl Difference {
     pub(super) fn text(&self) -> String {
-        let Difference { role, position, checkpoint_every, deployment, app } = self;
+        let Difference { role, position, checkpoint_every, planned, app } = self;
         let interval = interval_text(*checkpoint_every);
         format!(
             "{role} fails at {position}, with a checkpoint {interval}: \
-             the deployment file resumes at {deployment:?}, and the app at {app:?}"
+             the plan resumes at {planned:?}, and the app at {app:?}"
         )
     }
 }
@@ -72,7 +72,7 @@ pub(super) fn cases(kind: Kind, count: usize, seed: u64, site: u16) -> Vec<Case>
     points.into_iter().take(count).map(case).collect()
 }
 
-/// Plays each case on both engines. The cases of a workload are adjacent.
+/// Plays each case, and compares it with its plan. The cases of a workload are adjacent.
 pub(super) async fn compare(client: &Client, cases: &[Case], directory: &Path) -> Result<Vec<Comparison>> {
     let mut comparisons = Vec::new();
     for cases in cases.chunk_by(|one, other| one.kind == other.kind) {
@@ -86,12 +86,15 @@ pub(super) async fn compare(client: &Client, cases: &[Case], directory: &Path) -
         let deployed = app::deploy(client, &cases[0], directory).await?;
         for case in cases {
             let (Crash { role, step, .. }, checkpoint_every) = (case.crashes[0].clone(), case.checkpoint_every);
-            let (deployment, app) = lines(client, case, &deployed, directory).await?;
-            ensure!(deployment.iter().any(|(name, _)| *name == role), "{role} failed at {step}, but did not resume");
-            comparison.with_dependants += usize::from(deployment.len() > 1);
-            comparison.with_unaffected += usize::from(deployment.len() < case.workload.roles.len());
-            if deployment != app {
-                comparison.differences.push(Difference { role, position: step, checkpoint_every, deployment, app });
+            let files = case.plan(directory)?;
+            app::play(client, case, &deployed, &files).await?;
+            let app = restarts(&files)?;
+            let planned = planned_line(case)?;
+            ensure!(app.iter().any(|(name, _)| *name == role), "{role} failed at {step}, but did not resume");
+            comparison.with_dependants += usize::from(planned.len() > 1);
+            comparison.with_unaffected += usize::from(planned.len() < case.workload.roles.len());
+            if planned != app {
+                comparison.differences.push(Difference { role, position: step, checkpoint_every, planned, app });
             }
         }
         comparisons.push(comparison);
@@ -99,13 +102,39 @@ pub(super) async fn compare(client: &Client, cases: &[Case], directory: &Path) -
     Ok(comparisons)
 }
 
-/// The lines of the deployment file and of the app.
-async fn lines(client: &Client, case: &Case, deployed: &str, directory: &Path) -> Result<(Line, Line)> {
-    let (of_deployment, of_app) = (case.plan(directory)?, case.plan(directory)?);
-    let run = play(client, case, ("protocol", Strategy::Protocol, Mode::Checkpoint), directory, &of_deployment).await?;
-    ensure!(run.outcome == Outcome::Done, "{:?} got stuck after the crash {:?}", case.kind, case.crashes);
-    app::play(client, case, deployed, &of_app).await?;
-    Ok((restarts(&of_deployment)?, restarts(&of_app)?))
+/// The line that `protocol plan` computes for the run up to a case's crash.
+fn planned_line(case: &Case) -> Result<Line> {
+    let Crash { role: failed, step, .. } = &case.crashes[0];
+    let Workload { roles, .. } = &case.workload;
+    let failed_at = roles.iter().position(|role| role == failed).context("no such role")?;
+    let mut input = PlanInput {
+        protocol: String::new(),
+        name: String::new(),
+        retention: Retention::Retained,
+        roles: BTreeMap::new(),
+        histories: BTreeMap::new(),
+        failed: vec![PlanFailure { role: failed.clone(), kind: FailureKind::Worker }],
+        forgotten: BTreeMap::new(),
+    };
+    let steps = case.workload.steps();
+    let event = |step: &Step| match step {
+        Step::Send(_, to, label) => format!("{to}!{label}"),
+        Step::Receive(from, label) => format!("{from}?{label}"),
+    };
+    for (role, done) in roles.iter().zip(case.workload.events_without(failed_at, *step)) {
+        let own = steps.get(role).context("a role has no steps")?;
+        // A role saves before a step, and so not at its end.
+        let saved = (0..=done.min(own.len() - 1)).step_by(case.checkpoint_every.unwrap_or(usize::MAX));
+        let checkpoints = saved.map(|position| position as u64).collect();
+        input.roles.insert(role.clone(), PlanRole { recovery: Mode::Checkpoint, checkpoints, fresh_at_borders: false });
+        input.histories.insert(role.clone(), own[..done].iter().map(event).collect());
+    }
+    let plan = plan(&case.workload.image()?, &input)?;
+    let restarted = plan.line.into_iter().filter(|(role, _)| plan.restarted.contains(role));
+    let mut line =
+        restarted.map(|(role, position)| Ok((role, usize::try_from(position)?))).collect::<Result<Line>>()?;
+    line.sort();
+    Ok(line)
 }
 
 /// All starts except the first of each role.

@@ -1,7 +1,7 @@
 //! `--paper`: the experiments of "Let It Recover", in the order of its talk.
 //!
-//! Apps keep their workers between sessions, as Erlang keeps its virtual machine, so neither start is timed. The restart strategies are
-//! those of deployment files, because apps have only the recovery line.
+//! Apps keep their workers between sessions, as Erlang keeps its virtual machine, so neither start is timed. The strategies without
+//! the recovery line run on [`pipes`].
 
 mod cells;
 mod charts;
@@ -15,12 +15,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::{StreamExt, TryStreamExt, stream};
-use rekindle_console::start::random_session;
+use rekindle_console::apps::random_id;
 use rekindle_console::terminal::output::Output;
 use rekindle_console::terminal::stderr_log::say;
-use rekindle_protocol::recovery::policy::Mode;
 use rekindle_rpc::Client;
-use rekindle_statemachine::spec::Strategy;
 use serde::Serialize;
 
 use self::cells::{Cell, Contender};
@@ -28,10 +26,11 @@ use self::example::Example;
 use self::findings::Soundness;
 use super::args::BenchStrategies;
 use super::erlang::{self, ErlangRun};
+use super::pipes::{self, Strategy};
 use super::report::{csv, save};
 use super::site::WebServer;
 use super::workload::Kind;
-use super::{ALL_FOR_ONE, Case, Counts, ONE_FOR_ONE, Outcome, Run, app, as_ms, on_a_cluster, play};
+use super::{Case, Counts, Outcome, Run, app, as_ms, on_a_cluster};
 use crate::options::Global;
 use crate::scratch::Scratch;
 
@@ -85,7 +84,7 @@ pub(super) fn run(experiment: &Experiment, output: &Output) -> Result<()> {
 impl Experiment<'_> {
     /// A directory for one cluster.
     fn directory(&self) -> Result<PathBuf> {
-        let directory = self.scratch.path().join(random_session());
+        let directory = self.scratch.path().join(random_id());
         std::fs::create_dir(&directory)?;
         Ok(directory)
     }
@@ -110,15 +109,16 @@ impl Experiment<'_> {
         let is_concurrent = unit_ms >= CONCURRENT_UNIT_MS && !self.args.in_turn;
         let has_python = Command::new("python3").arg("--version").output().is_ok_and(|it| it.status.success());
         let apps = Contender::APPS.into_iter().filter(|it| has_python || *it != Contender::PythonSteps);
-        let mut lanes: Vec<Lane> = apps.map(Lane::App).chain([Lane::RestartAll]).collect();
-        lanes.extend((self.args.unit.last() == Some(&unit_ms)).then_some(Lane::OneForOne));
+        let mut lanes: Vec<Lane> = apps.map(Lane::App).chain([Lane::Pipes(Strategy::AllForOne)]).collect();
+        // This strategy is not timed, because it rarely finishes.
+        lanes.extend((self.args.unit.last() == Some(&unit_ms)).then_some(Lane::Pipes(Strategy::OneForOne)));
 
         let mut runs: Vec<Run> = cases.iter().map(limit).collect();
         let mut in_erlang = ErlangRun::start(&cases, &[erlang::ONE_FOR_ALL], &directory)?;
         if let Some(alone) = in_erlang.take_if(|_| !is_concurrent) {
             runs.extend(alone.finish(self.scratch)?);
         }
-        runs.extend(on_a_cluster(&directory, self.scratch, self.global, async |_, client| {
+        runs.extend(on_a_cluster(&directory, self.scratch, self.global, async |client| {
             let played = stream::iter(&lanes).map(|lane| lane.play(client, &cases, &directory));
             played.buffer_unordered(if is_concurrent { lanes.len() } else { 1 }).try_concat().await
         })?);
@@ -142,21 +142,18 @@ fn limit(case: &Case) -> Run {
 /// A way to recover, under which all cases run in sequence.
 enum Lane {
     App(Contender),
-    RestartAll,
-    /// It is not timed, because it rarely finishes.
-    OneForOne,
+    Pipes(Strategy),
 }
 
 impl Lane {
     async fn play(&self, client: &Client, cases: &[Case], directory: &Path) -> Result<Vec<Run>> {
         let strategy = match self {
             Lane::App(contender) => return play_apps(client, cases, *contender, directory).await,
-            Lane::RestartAll => (ALL_FOR_ONE, Strategy::AllForOne, Mode::Restart),
-            Lane::OneForOne => ONE_FOR_ONE,
+            Lane::Pipes(strategy) => *strategy,
         };
         let mut runs = Vec::new();
-        for case in cases.iter().filter(|case| strategy != ONE_FOR_ONE || !case.crashes.is_empty()) {
-            runs.push(play(client, case, strategy, directory, &case.plan(directory)?).await?);
+        for case in cases.iter().filter(|case| strategy != Strategy::OneForOne || !case.crashes.is_empty()) {
+            runs.push(pipes::play(case, strategy, &case.plan(directory)?).await?);
         }
         Ok(runs)
     }

@@ -5,25 +5,21 @@
 //! the one sent with that label, and `k` for a recorded step that ran to its end.
 
 use std::collections::BTreeMap;
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use nix::sys::signal::{Signal, kill, raise};
-use nix::unistd::Pid;
+use nix::sys::signal::{Signal, raise};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::workload::Step;
 
 pub(super) const PAYLOAD_BYTES: usize = 1_000;
 /// The file, next to the marks file, with a line for each start of a worker: its role and position.
 pub(super) const STARTS_FILE: &str = "starts";
-/// The directory, next to the marks file, in which each running role locks a file that is named by its process id.
-pub(super) const RUNNING_DIRECTORY: &str = "running";
 const SETTLE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The plan that all workers of a run share.
@@ -38,9 +34,7 @@ pub(super) struct Plan {
     pub(super) crashes: Vec<Crash>,
     /// The checkpoint interval in events, for the roles that save checkpoints.
     pub(super) checkpoint_every: Option<usize>,
-    /// Whether a crash also kills the other [enrolled](Plan::enrol) processes.
-    pub(super) kills_all: bool,
-    /// If set, a crash is delayed until this many marks exist, and a worker waits until each checkpoint is stored.
+    /// If set, a crash is delayed until this many marks exist.
     pub(super) settled_marks: Option<u64>,
     pub(super) marks: PathBuf,
     /// A directory with an empty file for each crash that has happened, named by its index in `crashes`.
@@ -57,20 +51,11 @@ pub(super) struct Crash {
     pub(super) after: Duration,
 }
 
-#[derive(Deserialize)]
-struct Start {
-    role: String,
-    #[serde(default)]
-    position: usize,
-    #[serde(default)]
-    mode: String,
-}
-
-#[derive(Deserialize)]
-struct IncomingLine {
-    #[serde(default, rename = "type")]
-    kind: String,
-    payload: Option<String>,
+/// A line from a worker on [pipes](super::pipes). The answer to `Receive` is a line with the payload.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Request {
+    Send { to: String, label: String, payload: String },
+    Receive { from: String, label: String },
 }
 
 /// The payload that any work produces.
@@ -89,47 +74,24 @@ pub(super) fn receipt(payload: &str, label: &str) -> &'static [u8; 1] {
     if payload == stamped(page(), label) { b"r" } else { b"w" }
 }
 
-/// Plays the role that the first line of the input names.
-pub(crate) fn run(plan: &Path) -> Result<ExitCode> {
+/// Plays a role on pipes.
+pub(crate) fn run(role: &str, plan: &Path) -> Result<ExitCode> {
     let plan = Plan::read(plan)?;
     let mut input = io::stdin().lock().lines();
-    let start: Start = serde_json::from_str(&input.next().context("no start line")??)?;
-    let mut marks = plan.note_start(&start.role, start.position)?;
-    let steps = plan.steps.get(&start.role).context("no such role")?;
-    let mut output = io::stdout().lock();
-    for (number, step) in steps.iter().enumerate().skip(start.position) {
-        if start.mode == "checkpoint" && number > start.position && plan.saves_at(number) {
-            writeln!(output, "{}", json!({"type": "checkpoint", "data": number}))?;
-            output.flush()?;
-            // No request is pending, so the next line confirms the checkpoint or stops the worker.
-            if plan.settled_marks.is_some() {
-                let reply: IncomingLine = serde_json::from_str(&input.next().context("no reply to a checkpoint")??)?;
-                if reply.kind != "stored" {
-                    return Ok(ExitCode::FAILURE);
-                }
-            }
-        }
-        plan.crash_if_due(&start.role, number)?;
+    let mut marks = plan.note_start(role, 0)?;
+    let write = |request: Request| anyhow::Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&request)?)?);
+    for (number, step) in plan.steps.get(role).context("no such role")?.iter().cloned().enumerate() {
+        plan.crash_if_due(role, number)?;
         match step {
             Step::Send(units, to, label) => {
-                let payload = stamped(plan.work(&start.role, *units)?, label);
-                writeln!(output, "{}", json!({"type": "send", "to": to, "label": label, "payload": payload}))?;
-                output.flush()?;
+                let payload = stamped(plan.work(role, units)?, &label);
+                write(Request::Send { to, label, payload })?;
                 marks.write_all(b"m")?;
             }
             Step::Receive(from, label) => {
-                writeln!(output, "{}", json!({"type": "receive", "from": from}))?;
-                output.flush()?;
-                let heard = loop {
-                    let Some(line) = input.next() else { return Ok(ExitCode::FAILURE) };
-                    let heard: IncomingLine = serde_json::from_str(&line?)?;
-                    if heard.kind != "stored" {
-                        break heard;
-                    }
-                };
-                // A line without a payload is a request to stop.
-                let Some(payload) = heard.payload else { return Ok(ExitCode::FAILURE) };
-                marks.write_all(receipt(&payload, label))?;
+                write(Request::Receive { from, label: label.clone() })?;
+                let Some(payload) = input.next() else { return Ok(ExitCode::FAILURE) };
+                marks.write_all(receipt(&payload?, &label))?;
             }
         }
     }
@@ -186,36 +148,7 @@ impl Plan {
         self.wait_until_settled()?;
         // The only record of the crash: another recovery may kill this process between any two system calls.
         File::create_new(spent)?;
-        if self.kills_all {
-            self.kill_others()?;
-        }
         Ok(raise(Signal::SIGKILL)?)
-    }
-
-    /// Marks this process as a running role until the file is closed. The lock ends with the process, so a reused id is never killed.
-    pub(super) fn enrol(&self) -> Result<File> {
-        let file = File::create(self.marks.with_file_name(RUNNING_DIRECTORY).join(Pid::this().to_string()))?;
-        file.lock()?;
-        Ok(file)
-    }
-
-    /// Finds all before it kills any, so that it kills no replacement.
-    fn kill_others(&self) -> Result<()> {
-        let mut others = Vec::new();
-        for entry in std::fs::read_dir(self.marks.with_file_name(RUNNING_DIRECTORY))? {
-            let entry = entry?;
-            let pid = Pid::from_raw(entry.file_name().to_string_lossy().parse()?);
-            if pid != Pid::this()
-                && matches!(File::open(entry.path())?.try_lock_shared(), Err(TryLockError::WouldBlock))
-            {
-                others.push(pid);
-            }
-        }
-        for pid in others {
-            // Fails only if the process has just ended.
-            let _ = kill(pid, Signal::SIGKILL);
-        }
-        Ok(())
     }
 
     fn wait_until_settled(&self) -> Result<()> {

@@ -12,12 +12,12 @@ use serde::Serialize;
 use super::lines::Comparison;
 use super::rollbacks::{self, Pair, Redone, Rollbacks, Saving, interval_text};
 use super::workload::{Kind, Workload};
-use super::{ALL_FOR_ONE, AS_APP, Outcome, RESTART_ALL, Run, STRATEGIES, erlang};
+use super::{ALL_FOR_ONE, APP_STRATEGIES, Outcome, RESTART_ALL, Run, erlang, pipes};
 use crate::plot::{Chart, Line};
 
 /// The two strategies whose gain is reported.
-const PROTOCOL: &str = STRATEGIES[0].0;
-const START_OVER: &str = STRATEGIES[1].0;
+const PROTOCOL: &str = APP_STRATEGIES[0].0;
+const START_OVER: &str = APP_STRATEGIES[1].0;
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -60,8 +60,6 @@ struct CrashFreeTimes {
     /// The same workers on plain pipes.
     pipes_ms: Option<f64>,
     session_ms: Option<f64>,
-    /// The part of the session's duration until all its roles were running.
-    launch_ms: Option<f64>,
 }
 
 /// The time saved compared with restarting all roles, as a fraction of that baseline.
@@ -72,7 +70,6 @@ struct Gain {
     crashes: usize,
     /// Compared with restarting all from the last common checkpoint.
     protocol_over_restart_all: Option<f64>,
-    app_over_restart_all: Option<f64>,
     /// This and the following figures compare with a restart from the start.
     protocol: Option<f64>,
     workers_start_over: Option<f64>,
@@ -81,30 +78,16 @@ struct Gain {
 }
 
 impl Report {
-    pub(super) fn new(
-        seed: u64,
-        length: u16,
-        pairs: &[Pair],
-        runs: &[Run],
-        pipes_ms: &BTreeMap<(Kind, u64), Vec<f64>>,
-        lines: Vec<Comparison>,
-    ) -> Self {
+    pub(super) fn new(seed: u64, length: u16, pairs: &[Pair], runs: &[Run], lines: Vec<Comparison>) -> Self {
         let rows = rows(runs);
         let settings: BTreeSet<(Kind, u64)> = rows.iter().map(|row| (row.workload, row.unit_ms)).collect();
         let undisturbed = |&(workload, unit_ms): &(Kind, u64)| {
-            let of = |value: fn(&Run) -> Option<f64>| {
-                let meant = |run: &&Run| (run.workload, run.unit_ms, run.crashes) == (workload, unit_ms, 0);
-                let ours = runs.iter().filter(meant).filter(|run| run.strategy == PROTOCOL);
-                quantile(ours.filter_map(value).collect(), 0.5)
+            let of = |strategy: &str| {
+                let meant = |row: &&Row| (row.workload, row.unit_ms, row.crashes) == (workload, unit_ms, 0);
+                rows.iter().filter(meant).find(|row| row.strategy == strategy)?.median_ms
             };
-            CrashFreeTimes {
-                workload,
-                unit_ms,
-                work_ms: work_ms(workload, length, unit_ms),
-                pipes_ms: pipes_ms.get(&(workload, unit_ms)).and_then(|times| quantile(times.clone(), 0.5)),
-                session_ms: of(|run| Some(run.ms)),
-                launch_ms: of(|run| run.launch_ms),
-            }
+            let work_ms = work_ms(workload, length, unit_ms);
+            CrashFreeTimes { workload, unit_ms, work_ms, pipes_ms: of(ALL_FOR_ONE), session_ms: of(PROTOCOL) }
         };
         let undisturbed: Vec<_> = settings.iter().map(undisturbed).filter(|it| it.session_ms.is_some()).collect();
         let gains = settings.iter().filter_map(|setting| gain(*setting, length, &rows)).collect();
@@ -145,22 +128,21 @@ impl Report {
         if !self.undisturbed.is_empty() {
             text.push_str("\nWithout crashes: the longest chain of work alone, the same workers on plain pipes, and a session\n\n");
             let rows = self.undisturbed.iter().map(|it| {
-                let times = [Some(it.work_ms), it.pipes_ms, it.session_ms, it.launch_ms].map(ms);
+                let times = [Some(it.work_ms), it.pipes_ms, it.session_ms].map(ms);
                 [name(it.workload), unit(it.unit_ms)].into_iter().chain(times).collect()
             });
-            text.push_str(&table("WORKLOAD|UNIT|WORK ALONE|PLAIN PIPES|SESSION|OF IT UNTIL ALL RAN", rows));
+            text.push_str(&table("WORKLOAD|UNIT|WORK ALONE|PLAIN PIPES|SESSION", rows));
         }
         if !self.gains.is_empty() {
             text.push_str(
                 "\nTime saved compared with restart-all from the last common checkpoint (one checkpoint per event)\n\n",
             );
             let rows = self.gains.iter().map(|it| {
-                let shares = [it.protocol_over_restart_all, it.app_over_restart_all].map(percent);
-                [name(it.workload), unit(it.unit_ms), it.crashes.to_string()].into_iter().chain(shares).collect()
+                vec![name(it.workload), unit(it.unit_ms), it.crashes.to_string(), percent(it.protocol_over_restart_all)]
             });
-            text.push_str(&table("WORKLOAD|UNIT|CRASHES|PROTOCOL|AS AN APP", rows));
+            text.push_str(&table("WORKLOAD|UNIT|CRASHES|PROTOCOL", rows));
             text.push_str(
-                "\nTime saved compared with all-for-one without checkpoints; AT MOST assumes no crash or session overhead\n\n",
+                "\nTime saved compared with all-for-one on pipes, without checkpoints; AT MOST assumes no crash or session overhead\n\n",
             );
             let rows = self.gains.iter().map(|it| {
                 let shares = [it.protocol, it.workers_start_over, it.at_most].map(percent);
@@ -169,7 +151,7 @@ impl Report {
             text.push_str(&table("WORKLOAD|UNIT|CRASHES|PROTOCOL|WORKERS START OVER|AT MOST", rows));
         }
         if !self.lines.is_empty() {
-            text.push_str("\nRecovery lines of an app and of a deployment file for the same crash of a worker\n\n");
+            text.push_str("\nRecovery lines of an app and of `protocol plan` for the same crash of a worker\n\n");
             text.push_str(&lines_text(&self.lines));
         }
         text
@@ -327,7 +309,6 @@ fn gain((workload, unit_ms): (Kind, u64), length: u16, rows: &[Row]) -> Option<G
         unit_ms,
         crashes,
         protocol_over_restart_all: over_restart_all(PROTOCOL),
-        app_over_restart_all: over_restart_all(AS_APP),
         protocol: median(PROTOCOL).map(less),
         workers_start_over: median(START_OVER).map(less),
         at_most: Some(less(work_ms(workload, length, unit_ms))),
@@ -341,10 +322,10 @@ fn work_ms(workload: Kind, length: u16, unit_ms: u64) -> f64 {
 
 /// The sort order of a strategy in tables and charts.
 fn place(strategy: &str) -> Option<usize> {
-    STRATEGIES
+    APP_STRATEGIES
         .iter()
         .map(|(name, ..)| *name)
-        .chain([AS_APP])
+        .chain(pipes::Strategy::ALL.map(pipes::Strategy::name))
         .chain(erlang::STRATEGIES)
         .position(|name| name == strategy)
 }
@@ -374,17 +355,14 @@ pub(super) fn name(kind: Kind) -> String {
 
 pub(super) fn csv(runs: &[Run]) -> String {
     let mut csv =
-        "system,workload,unit_ms,strategy,crashes,hit,run,outcome,ms,launch_ms,restarted,redone,bytes_again\n"
-            .to_owned();
+        "system,workload,unit_ms,strategy,crashes,hit,run,outcome,ms,restarted,redone,bytes_again\n".to_owned();
     for it in runs {
         let Run { system, unit_ms, crashes, hit, run, ms, restarted, redone, bytes_again, .. } = it;
         let (kind, strategy) = (name(it.workload), it.strategy.replace(',', ";"));
         let outcome = it.outcome.word();
-        let launch = it.launch_ms.map(|ms| format!("{ms:.1}")).unwrap_or_default();
         let _ = writeln!(
             csv,
-            "{system},{kind},{unit_ms},{strategy},{crashes},{hit},{run},{outcome},{ms:.1},{launch},{restarted},{redone},\
-             {bytes_again}"
+            "{system},{kind},{unit_ms},{strategy},{crashes},{hit},{run},{outcome},{ms:.1},{restarted},{redone},{bytes_again}"
         );
     }
     csv

@@ -1,7 +1,6 @@
 //! Compares the work that an app redoes when only the recovery line rolls back, and when all its roles restart.
 //!
-//! Both sides run the same app with the same checkpoints and crashes. Apps have no restart-all strategy, so in the baseline a crash kills
-//! every running role. Each of those then has a restart backoff, which is why this comparison reports counts and no times.
+//! Both sides run the same roles with the same checkpoints and crashes. The baseline's app has the strategy `all-for-one`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -58,14 +57,14 @@ pub(super) struct Saving {
 
 /// Plays a case with each interval. The strategies take turns to go first, so that a change of load favours neither.
 pub(super) async fn play(client: &Client, case: &Case, directory: &Path) -> Result<Vec<Pair>> {
-    let deployed = app::deploy(client, case, directory).await?;
     let mut pairs = Vec::new();
     for checkpoint_every in CHECKPOINT_INTERVALS {
-        let play = async |kills_all: bool| {
-            let case = Case { checkpoint_every, kills_all, ..case.clone() };
+        let play = async |restarts_all: bool| {
+            let case = Case { checkpoint_every, restarts_all, ..case.clone() };
+            let deployed = app::deploy(client, &case, directory).await?;
             let run = app::play(client, &case, &deployed, &case.plan(directory)?).await?;
-            let name = if kills_all { "restart-all" } else { "protocol" };
-            let strategy = format!("{name}, as an app, checkpoints: {}", interval_text(checkpoint_every));
+            let name = if restarts_all { "restart-all" } else { "protocol" };
+            let strategy = format!("{name}, checkpoints: {}", interval_text(checkpoint_every));
             anyhow::Ok(Run { strategy, ..run })
         };
         let baseline_leads = case.run.is_multiple_of(2);

@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anyhow::{Context, Result};
 use clap::ValueEnum;
+use rekindle_protocol::image::Image;
 use serde::{Deserialize, Serialize};
 
 /// Which one.
@@ -100,6 +102,13 @@ impl Workload {
         format!("module work;\nglobal protocol Work({roles}) {{\n{}}}\n", lines.collect::<String>())
     }
 
+    pub(super) fn image(&self) -> Result<Image> {
+        let source = self.protocol();
+        let program = rekindle_protocol::load("work.scr", &[], &mut |_| Some(source.clone()));
+        let image = program.ok().and_then(|program| program.compile(None).ok());
+        image.with_context(|| format!("the workload is not a valid protocol:\n{source}"))
+    }
+
     /// The sender and the receiver of each message.
     pub(super) fn messages(&self) -> Vec<[&str; 2]> {
         self.interactions.iter().map(|it| [it.from, it.to].map(|role| self.roles[role].as_str())).collect()
@@ -169,8 +178,8 @@ impl Workload {
         None
     }
 
-    /// The number of events that all roles can perform if `role` stops before `step`.
-    pub(super) fn events_without(&self, role: usize, step: usize) -> u64 {
+    /// The number of events that each role can perform if `role` stops before `step`.
+    pub(super) fn events_without(&self, role: usize, step: usize) -> Vec<usize> {
         let (mut done, mut is_blocked) = (vec![0; self.roles.len()], vec![false; self.roles.len()]);
         for Interaction { from, to, .. } in &self.interactions {
             is_blocked[role] |= done[role] == step;
@@ -178,7 +187,7 @@ impl Workload {
             done[*from] += usize::from(!is_blocked[*from]);
             done[*to] += usize::from(!is_blocked[*to]);
         }
-        done.into_iter().sum::<usize>() as u64
+        done
     }
 
     fn labelled(&self) -> impl Iterator<Item = (String, &Interaction)> {
@@ -194,10 +203,7 @@ mod tests {
     fn every_workload_is_a_protocol() {
         for kind in Kind::value_variants() {
             let workload = Workload::new(*kind);
-            let text = workload.protocol();
-            let program = rekindle_protocol::load("work.scr", &[], &mut |_| Some(text.clone())).expect("it reads");
-            let image = program.compile(None).expect("it compiles");
-            assert_eq!(image.roles, workload.roles);
+            assert_eq!(workload.image().expect("it compiles").roles, workload.roles);
             let steps = workload.steps();
             assert_eq!(steps.values().map(Vec::len).sum::<usize>() as u64, workload.events());
             assert!((20..40).contains(&workload.units()), "{kind:?} takes {} units", workload.units());
@@ -215,9 +221,9 @@ mod tests {
     #[test]
     fn a_role_that_stops_blocks_only_those_that_wait_for_it() {
         // The token is sent to R2, which does not receive it.
-        assert_eq!(Workload::new(Kind::Ring).events_without(1, 0), 1);
+        assert_eq!(Workload::new(Kind::Ring).events_without(1, 0), [1, 0, 0, 0, 0, 0]);
         // The client does nothing, and the two unrelated roles finish.
-        assert_eq!(Workload::new(Kind::Calculator).events_without(0, 0), 20);
+        assert_eq!(Workload::new(Kind::Calculator).events_without(0, 0), [0, 0, 0, 10, 10]);
     }
 
     #[test]

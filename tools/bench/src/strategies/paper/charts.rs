@@ -22,7 +22,7 @@ pub(super) fn text(cells: &[Cell]) -> String {
     let mut text = format!(
         "4. Time to finish, on the {BUILD} build\n\n\
          Erlang one_for_all  {erlang}\n\
-         restart all         a deployment file under all-for-one, which also starts its processes on the clock\n\
+         restart all         the same with processes on plain pipes, which are started on the clock\n\
          recovery line       nondeterministic roles; those that the recovery line names restart from the start\n\
          with checkpoints    the same, but they resume at a checkpoint, which they save every {CHECKPOINT_EVERY} events\n\
          steps               the default: each piece of work is a recorded step, and the crashed role replays alone\n\

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_protocol::recovery::table::render::{named_table, table_text};
 use rekindle_protocol::recovery::table::{Policy, recovery_table};
@@ -12,9 +12,10 @@ use serde::Serialize;
 use crate::options::Global;
 use crate::scratch::Scratch;
 use crate::strategies::erlang::{self, ErlangRun};
+use crate::strategies::pipes::{self, Strategy};
 use crate::strategies::report::table;
 use crate::strategies::workload::{Kind, Workload};
-use crate::strategies::{Case, ONE_FOR_ONE, Outcome, RunFiles, app, lines, on_a_cluster, play};
+use crate::strategies::{Case, Outcome, RunFiles, app, lines, on_a_cluster};
 
 /// The role that crashes and its step, as indexes, and the same in words.
 const CRASH: (usize, usize) = (2, 2);
@@ -47,16 +48,19 @@ impl Example {
         let cases = [Case::settled(Kind::Example, CRASH, None, site)];
         let [case] = &cases;
         let in_erlang = ErlangRun::start(&cases, &[erlang::ONE_FOR_ONE], directory)?;
-        let (alone, as_app) = on_a_cluster(directory, scratch, global, async |_, client| {
+        let (alone, as_app) = on_a_cluster(directory, scratch, global, async |client| {
             let recovery = |strategy, outcome, files: &RunFiles| {
                 let restarted = lines::restarts(files)?.into_iter().map(|(role, _)| role).collect();
                 anyhow::Ok(Recovery { strategy, restarted, outcome })
             };
-            let (of_deployment, of_app) = (case.plan(directory)?, case.plan(directory)?);
-            let alone = play(client, case, ONE_FOR_ONE, directory, &of_deployment).await?;
+            let (on_pipes, of_app) = (case.plan(directory)?, case.plan(directory)?);
+            let alone = pipes::play(case, Strategy::OneForOne, &on_pipes).await?;
             let deployed = app::deploy(client, case, directory).await?;
             let as_app = app::play(client, case, &deployed, &of_app).await?;
-            Ok((recovery(ONE_FOR_ONE.0, alone.outcome, &of_deployment)?, recovery("app", as_app.outcome, &of_app)?))
+            Ok((
+                recovery(Strategy::OneForOne.name(), alone.outcome, &on_pipes)?,
+                recovery("app", as_app.outcome, &of_app)?,
+            ))
         })?;
         let mut recoveries = vec![alone];
         for run in in_erlang.map(|playing| playing.finish(scratch)).transpose()?.into_iter().flatten() {
@@ -108,10 +112,7 @@ fn dependencies(workload: &Workload) -> Vec<Dependency> {
 
 /// The recovery table for the paper's model of Erlang.
 fn rows(workload: &Workload) -> Result<String> {
-    let source = workload.protocol();
-    let program = rekindle_protocol::load("work.scr", &[], &mut |_| Some(source.clone()));
-    let image = program.ok().and_then(|program| program.compile(None).ok());
-    let image = image.ok_or_else(|| anyhow!("the example is not a valid protocol:\n{source}"))?;
+    let image = workload.image()?;
     let policy = Policy { retention: Retention::Volatile, modes: vec![Mode::Stateless; image.roles.len()] };
     Ok(table_text(&named_table(&recovery_table(&image, &policy), &image), &image))
 }

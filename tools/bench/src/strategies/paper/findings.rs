@@ -8,9 +8,10 @@ use serde::Serialize;
 
 use super::BUILD;
 use super::cells::{Cell, Contender, crashes_text};
+use crate::strategies::pipes::Strategy;
 use crate::strategies::report::{name, table};
 use crate::strategies::workload::Kind;
-use crate::strategies::{ONE_FOR_ONE, Outcome, Run};
+use crate::strategies::{Outcome, Run};
 
 /// The loss against restarting all that the talk reports where every role depends on all others.
 const MAX_LOSS_PERCENT: f64 = 7.0;
@@ -34,14 +35,14 @@ struct Stuck {
 impl Soundness {
     /// Counts only the cases that both strategies have run.
     pub(super) fn of(runs: &[Run]) -> Self {
-        let unit_ms = runs.iter().find(|run| run.strategy == ONE_FOR_ONE.0).map(|run| run.unit_ms);
+        let unit_ms = runs.iter().find(|run| run.strategy == Strategy::OneForOne.name()).map(|run| run.unit_ms);
         let count = |strategy: &str| {
             let own = || {
                 runs.iter().filter(|run| run.strategy == strategy && run.crashes > 0 && Some(run.unit_ms) == unit_ms)
             };
             Stuck { stuck: own().filter(|run| run.outcome != Outcome::Done).count(), runs: own().count() }
         };
-        Soundness { app: count(Contender::App.strategy()), one_for_one: count(ONE_FOR_ONE.0) }
+        Soundness { app: count(Contender::App.strategy()), one_for_one: count(Strategy::OneForOne.name()) }
     }
 }
 
