@@ -45,6 +45,8 @@ class App:
         inherit_priority: A child that a role starts gets its parent's priority, unless the call names one.
         max_queued: Further starts are rejected with `QueueFull`.
         max_restarts: Restarts of a role without progress before the session pauses.
+        widen: Before that pause, restart the role's row of the recovery table from the stable line, and then all roles.
+        strategy: With "all-for-one", every failure restarts all roles from the stable line. Default: "protocol".
         evict_after: A session that waits this long for a timer or signal leaves its worker. 0: never.
         abort_timeout: A worker that cannot stop an instance in this time is killed.
         stall_timeout: A worker whose event loop is blocked for this long is killed. Default: no limit.
@@ -84,6 +86,8 @@ class App:
         inherit_priority: bool | None = None,
         max_queued: int | None = None,
         max_restarts: int | None = None,
+        widen: bool | None = None,
+        strategy: Literal["protocol", "all-for-one"] | None = None,
         evict_after: Duration | None = None,
         abort_timeout: Duration | None = None,
         stall_timeout: Duration | None = None,
@@ -141,6 +145,7 @@ class App:
         _check_choice("compensate_with", compensate_with, "live", "recorded")
         if not isinstance(inherit_priority, bool | None):
             raise AppError(f"`inherit_priority` must be True or False, but is {inherit_priority!r}")
+        _check_choice("strategy", strategy, "protocol", "all-for-one")
         _check_choice("commit", commit, "sync", "pipelined")
         self.compensate_with: Reading | None = compensate_with
         self.on_change: str | None = on_change
@@ -151,6 +156,8 @@ class App:
             max_concurrent_per_key=_count("max_concurrent_per_key", max_concurrent_per_key),
             max_queued=_count("max_queued", max_queued, least=0),
             max_restarts=_count("max_restarts", max_restarts, least=0),
+            widen=widen,
+            strategy=strategy,
             durable_messages=durable_messages,
             record_arguments=None if record_arguments else False,
             spread=_spread(spread),

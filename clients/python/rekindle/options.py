@@ -24,6 +24,8 @@ class _OfApp(_Common, total=False):
     keep: Duration | None
     max_concurrent_per_key: int | None
     max_restarts: int | None
+    widen: bool | None
+    strategy: Literal["protocol", "all-for-one"] | None
     evict_after: Duration | None
     abort_timeout: Duration | None
     stall_timeout: Duration | None

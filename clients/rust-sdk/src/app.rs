@@ -286,6 +286,16 @@ impl App {
         self.set("max_restarts", restarts)
     }
 
+    /// Before that pause, restarts the role's row of the recovery table from the stable line, and then all roles.
+    pub fn widen(self) -> Self {
+        self.set("widen", true)
+    }
+
+    /// Answers every failure by restarting all roles from the stable line.
+    pub fn all_for_one(self) -> Self {
+        self.set("strategy", "all-for-one")
+    }
+
     /// A session that waits this long for a timer or signal leaves its worker. Default: 1 s. Zero: never.
     pub fn evict_after(self, time: Duration) -> Self {
         self.set("evict_after_ms", milliseconds(time))

@@ -70,6 +70,10 @@ export interface AppOptions extends HostingOptions {
   maxQueued?: number;
   /** Restarts of a role without progress before the session pauses. */
   maxRestarts?: number;
+  /** Before that pause, restart the role's row of the recovery table from the stable line, and then all roles. */
+  widen?: boolean;
+  /** With "all-for-one", every failure restarts all roles from the stable line. */
+  strategy?: "protocol" | "all-for-one";
   /** A session that waits this long for a timer or signal leaves its worker. 0: never. */
   evictAfter?: Duration;
   /** A worker that cannot stop an instance in this time is killed. */
@@ -214,7 +218,7 @@ export class App {
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
     const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, maxConcurrentPerKey, ...ledger } = others;
-    const { edition, claimTimeout, keepCheckpoints, takeover, inheritPriority, ...policies } = ledger;
+    const { edition, claimTimeout, keepCheckpoints, takeover, inheritPriority, widen, strategy, ...policies } = ledger;
     checkEdition(name, edition);
     // A workflow inherits what it does not set.
     const { onOrphan = parent ? undefined : "pause", onChange, commit = parent ? undefined : "pipelined", ...rest } = policies;
@@ -249,6 +253,8 @@ export class App {
       max_concurrent_per_key: integer("maxConcurrentPerKey", maxConcurrentPerKey),
       max_queued: integer("maxQueued", maxQueued, 0),
       max_restarts: integer("maxRestarts", maxRestarts, 0),
+      widen,
+      strategy,
       durable_messages: durableMessages,
       record_arguments: recordArguments,
       on_orphan: onOrphan,
