@@ -15,7 +15,7 @@ ALLOWED = {
     "lint/patterns lint/sources lint/statements worker/replay/sources/sharing worker/values/assignments worker/values/usage",
     "frames": "app serving/roles source_files workflows worker/diagnostics/debugger worker/diagnostics/watchdog "
     "worker/steps/timer_markers worker/replay/places worker/replay/primitives worker/transport/introspection "
-    "worker/replay/sources/callers worker/replay/sources/sharing",
+    "worker/replay/sources/callers worker/replay/sources/sharing worker/values/cursors",
     "ctypes": "codecs/sets worker/replay/sources/interception worker/transport/mappings",
 }
 # For each file, the names under which the manual lists its patches.

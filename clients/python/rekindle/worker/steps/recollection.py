@@ -47,7 +47,8 @@ class Recollection:
 
     def _rebuild(self, value: Any, items: list[Any]) -> Any:
         kind = kinds.of(value, is_whole=True)
-        assert kind is not None
+        if kind is None:
+            return value
         present = kind.read(value)
         if kind.is_object:
             own = {name: it for name, it in kinds.mapping(present).items() if name in clients.filled(value) or kinds.is_resource(it)}

@@ -12,7 +12,7 @@ from typing import Any
 from ... import connections
 from ...codecs.state import SCALARS
 from ..released import attributes as released
-from . import kinds
+from . import cursors, kinds
 from .clients import entry
 
 _withheld: dict[int, dict[str, tuple[Any, Any]]] = {}
@@ -55,7 +55,16 @@ def has_only_locks(holder: object) -> bool:
 
 def reaches_connection(holder: object) -> bool:
     """Whether it or its nearest members hold a resource that is neither a lock nor the role's `ctx`."""
-    return any(not isinstance(it, _STATELESS) and not type(it).__module__.startswith("rekindle.") for it in _resources(holder))
+    return any(map(_is_connection, _resources(holder)))
+
+
+def is_client(holder: object) -> bool:
+    """Whether it declares a connection, or reaches one that is no iterator, hash or queue."""
+    return is_declared(holder) or any(_is_connection(it) and not cursors.is_cursor(it) for it in _resources(holder))
+
+
+def _is_connection(resource: object) -> bool:
+    return not isinstance(resource, _STATELESS) and not type(resource).__module__.startswith("rekindle.")
 
 
 def reaches_resource(values: list[Any]) -> bool:

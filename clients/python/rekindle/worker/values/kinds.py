@@ -39,6 +39,15 @@ class Kind(NamedTuple):
     is_object: bool = False
 
 
+class Position:
+    """Stands for a state that no replay can restore. Only its own process compares it."""
+
+    __slots__ = ("state",)
+
+    def __init__(self, state: object) -> None:
+        self.state = state
+
+
 def outline(items: list[Any]) -> int:
     """Covers only the types of nested objects, whose earlier contents are gone when a change is found."""
     return digest([item if type(item) in SCALARS else type(item).__name__ for item in items])
@@ -78,7 +87,9 @@ def may_be_holder(cls: type) -> bool:
 
 
 def is_unchanged(old: object, new: object) -> bool:
-    """Whether two items are one object, or equal scalars."""
+    """Whether two items are one object, or equal scalars or positions."""
+    if type(old) is Position and type(new) is Position:
+        return old.state == new.state
     return old is new or (type(old) is type(new) and type(old) in SCALARS and old == new)
 
 

@@ -1,7 +1,7 @@
 """Records what a step changes in the objects that it is given, and repeats that on replay, which skips the step.
 
 The objects are the arguments, the owner of a bound method and the variables of a closure. Containers, arrays, values
-with a codec and the app's own objects are followed. Connections and other objects of libraries are not, nor are global
+with a codec, `cursors` and the app's own objects are followed. Connections and other objects of libraries are not, nor are global
 variables, which belong to the process and not to the role.
 
 A *holder* is an object of the app with a connection or a lock. It may be a client, whose data describes a connection that
@@ -32,7 +32,7 @@ from ...codecs.state import SCALARS
 from ...errors import PayloadError
 from ...source_files import is_own
 from ..released import attributes as released
-from . import assignments, caches, clients, holders, kinds
+from . import assignments, caches, clients, cursors, holders, kinds
 from .kinds import Kind, holds_resource, may_be_holder
 from .kinds import Unrepeatable as Unrepeatable
 
@@ -75,6 +75,8 @@ class _Change(NamedTuple):
     is_whole: bool = False
     replaces: bool = False
     """It does more than append. This is not recorded."""
+    is_of_cursor: bool = False
+    """Nor is this."""
 
 
 class _Group:
@@ -121,7 +123,7 @@ class Watch:
         for level in levels:
             classes = set(map(type, level))
             for cls in classes - SCALARS:
-                if (kind := kinds.of_class(cls, role is not None)) is None:
+                if (kind := cursors.kind_of(cls, role is not None)) is None:
                     continue
                 found = _by_id(level if len(classes) == 1 else [it for it in level if type(it) is cls])
                 for known in seen.intersection(found):
@@ -159,7 +161,7 @@ class _Comparison:
         pending: deque[tuple[Any, Path]] = deque([(roots, ())])
         while pending:
             value, path = pending.pop()
-            kind = kinds.of(value, role is not None)
+            kind = cursors.kind_of(type(value), role is not None)
             if kind is None or id(value) in self._paths or id(value) in process_state:
                 continue
             items = earlier[id(value)] if id(value) in earlier else kind.read(value)
@@ -195,6 +197,9 @@ class _Comparison:
         self._owners = {self._paths[id(value)]: (value, items) for value, kind, items in self._objects if kind.is_object}
         changes = []
         for value, kind, before, after in changed:
+            if cursors.is_cursor(value):
+                changes += self._describe_cursor(value, kind, before, after, is_shared)
+                continue
             # Another task may replace an item once more before the result arrives, which an outline would not show.
             is_exact = is_shared and _replaces_object(before, after) and not self._reaches(before, changed_ids)
             described = self._describe(value, kind, before, after, is_exact)
@@ -290,6 +295,19 @@ class _Comparison:
             losses, data = losses + [*doubts.values()], [name for name in data if name not in doubts]
         before, after = ([part for name in data if name in side for part in (name, side[name])] for side in (old, new))
         return [self._change(value, kind, before, after, holder, is_exact)] * bool(data) + losses
+
+    def _describe_cursor(self, value: Any, kind: Kind, before: list[Any], after: list[Any], is_shared: bool) -> list[_Change]:
+        path, name = self._paths[id(value)], type(value).__name__
+        owners = [self._owners[path[:end]][0] for end in range(len(path)) if path[:end] in self._holders]
+        # It describes a connection, or is a pool of them.
+        if any(map(holders.is_client, owners)) or (kind is cursors.QUEUE and holders.reaches_resource([*before, *after])):
+            return []
+        if any(type(item) is kinds.Position for item in after):
+            return [self._loss(f"it has advanced a `{name}`, whose state cannot be restored; pass a list or bytes")]
+        has_put = kind is cursors.QUEUE and after[-1] > before[-1] and not self._operations.names.isdisjoint(("put", "put_nowait"))
+        if is_shared and has_put and not owners:
+            return [self._loss(f"it has put items into a `{name}` while the role had other tasks")]
+        return [self._change(value, kind, before, after, None, False)._replace(is_of_cursor=True)]
 
     def _leads_through_connection(self, path: Path) -> bool:
         owners = ((*self._owners[path[:end]], at) for end, at in enumerate(path) if path[:end] in self._holders)
@@ -513,7 +531,7 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
             digest = kinds.digest(items)
             # An item may have been replaced by an equal one, and then changed.
             is_swap = not is_shared and change.items is not None and kinds.outline(items) == change.before
-            if (digest == change.after and not is_swap) or (is_shared and _may_be_undone(change, items)):
+            if (digest == change.after and not is_swap) or (is_shared and _may_be_undone(change, items) and not cursors.is_cursor(value)):
                 continue
             is_as_found = change.before in (digest, kinds.outline(items)) or kinds.outline(whole) == repeated.get(id(value))
             if kind.write is None or not is_as_found or (change.holder and change.items is None):
@@ -610,7 +628,7 @@ class _Finder:
 
     def read(self, value: Any) -> tuple[Kind, list[Any]]:
         if id(value) not in self._contents:
-            if (kind := kinds.of(value, self._is_whole)) is None:
+            if (kind := cursors.kind_of(type(value), self._is_whole)) is None:
                 raise LookupError
             self._contents[id(value)] = kind, holders.as_recorded(value, kind.read(value))
         return self._contents[id(value)]

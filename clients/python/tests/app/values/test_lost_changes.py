@@ -1,7 +1,11 @@
 """A change that a replay could not repeat pauses the first run. Any other is repeated."""
 
 import asyncio
+import hashlib
 import io
+import itertools
+import json
+import queue
 import threading
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -241,3 +245,91 @@ def test_a_replay_repeats_what_steps_did_to_a_buffer(make: Any, row: Any) -> Non
         return [rest == 2 * row, buffer.closed]
 
     assert run(body) == [True, True]
+
+
+def drain(items: Any) -> list[Any]:
+    return [items.get_nowait() for _ in range(items.qsize())]
+
+
+@pytest.mark.parametrize(
+    ("make", "change", "read", "expected"),
+    [
+        (lambda: iter([1, 2, 3]), lambda it: next(it), list, [2, 3]),
+        (lambda: iter({"a": 1, "b": 2}.items()), lambda it: next(it), list, [["b", 2]]),
+        (lambda: zip("abc", map(str, range(3))), lambda it: next(it), list, [["b", "1"], ["c", "2"]]),
+        (lambda: iter(range(5)), lambda it: sum(itertools.islice(it, 3)), list, [3, 4]),
+        (lambda: (number for number in range(3)), lambda it: sum(it), list, []),
+        (lambda: enumerate(itertools.chain("a", "b")), lambda it: list(it), list, []),
+        (lambda: itertools.count(7), lambda it: next(it), next, 8),
+        (queue.Queue, lambda it: it.put("a"), drain, ["a"]),
+        (asyncio.Queue, lambda it: it.put_nowait("a"), drain, ["a"]),
+        (threading.Event, lambda it: it.set(), lambda it: it.is_set(), True),
+        (asyncio.Event, lambda it: it.set(), lambda it: it.is_set(), True),
+        (hashlib.sha256, lambda it: it.hexdigest(), lambda it: it.digest_size, 32),
+    ],
+)
+def test_a_replay_moves_an_iterator_a_queue_or_an_event(make: Any, change: Any, read: Any, expected: Any) -> None:
+    async def body(ctx: Context) -> Any:
+        value = make()
+        await ctx.step("change", change, value)
+        await ctx.sleep("1h")
+        return await ctx.step("report", lambda seen: seen, read(value))
+
+    assert json.loads(json.dumps(run(body))) == expected
+
+
+def test_a_replay_advances_the_source_of_a_batch() -> None:
+    async def body(ctx: Context) -> Any:
+        rows = iter(range(5))
+        batches: list[object] = []
+        while batch := await ctx.step("upload", lambda batch: [*batch], itertools.islice(rows, 2)):
+            batches.append(batch)
+            await ctx.sleep("1h")
+        return [batches, list(rows)]
+
+    assert run(body) == [[[0, 1], [2, 3], [4]], []]
+
+
+@pytest.mark.parametrize(
+    ("make", "change"),
+    [
+        (hashlib.sha256, lambda it: it.update(b"row")),
+        (lambda: (0 for _ in range(3)), lambda it: next(it)),
+        (lambda: enumerate("ab"), lambda it: next(it)),
+    ],
+)
+def test_a_state_that_cannot_be_restored_pauses_the_first_run(make: Any, change: Any) -> None:
+    with pytest.raises(testing.Nondeterminism, match="cannot be restored; pass a list or bytes"):
+        run(lambda ctx: ctx.step("change", change, make()))
+
+
+def test_a_step_that_feeds_another_task_through_a_queue_pauses() -> None:
+    async def produce(items: asyncio.Queue[int]) -> None:
+        await items.put(1)
+
+    async def body(ctx: Context) -> None:
+        items = asyncio.Queue[int]()
+        await asyncio.gather(ctx.step("produce", produce, items), items.get())
+
+    with pytest.raises(testing.Nondeterminism, match="put items into a `Queue`"):
+        run(body)
+
+
+def test_a_replay_does_not_set_the_event_of_a_connection() -> None:
+    class Feed:
+        def __init__(self) -> None:
+            self.http, self.connected = httpx.Client(), threading.Event()
+
+        def connect(self) -> None:
+            self.connected.set()
+
+    seen: list[bool] = []
+
+    async def body(ctx: Context) -> None:
+        feed = Feed()
+        await ctx.step("connect", feed.connect)
+        seen.append(feed.connected.is_set())
+        await ctx.sleep("1h")
+
+    run(body)
+    assert seen[:2] == [True, False]
