@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import datetime
+import functools
 import json
 import logging
 import os
@@ -370,3 +371,33 @@ def test_a_process_may_mock_the_sources_while_it_begins_to_serve() -> None:
         print(time.time() > 0, uuid.uuid4().version)
     """
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "True 4\n"
+
+
+@functools.cache
+def process_identity() -> tuple[object, ...]:
+    return uuid4(), random.random(), time.time()
+
+
+def test_a_cached_function_shifts_no_later_value(make: Make) -> None:
+    async def body(_: rekindle.Context) -> list[object]:
+        process_identity()
+        return [uuid4(), random.random(), time.time()]
+
+    process_identity.cache_clear()
+    session = make(body)
+    assert session.play() == session.play()
+
+
+def test_a_replay_repeats_a_prediction_although_it_finds_few_records(make: Make) -> None:
+    async def body(ctx: rekindle.Context) -> float:
+        for _ in range(3000):
+            time.monotonic()
+        await ctx.sleep(0)
+        return time.time()
+
+    session = make(body)
+    session.play()
+    # The instance has crashed after that reading, and the agent has deleted the records before a checkpoint.
+    del session.times[1:]
+    session.memos = {key: value for key, value in session.memos.items() if key not in session.records()}
+    assert session.play() == pytest.approx(session.times[0] / 1000, abs=1, rel=0)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import sys
 from enum import Enum, auto
 from types import FrameType
@@ -36,6 +37,7 @@ _MODULES = {
     "rekindle.worker.replay.observation rekindle.worker.values",
 }
 _PARTS = {module: part for part, modules in _MODULES.items() for module in modules.split()}
+_CACHED_FUNCTION = type(functools.cache(print))
 
 
 class Reader(NamedTuple):
@@ -59,10 +61,16 @@ def find_reader() -> Reader | None:
         return None
     outer: FrameType | None = frame
     while outer is not None and (part := _part_of(outer)) is not _Part.LOOP:
-        if part is _Part.ALL_REAL:
+        if part is _Part.ALL_REAL or _is_cached(outer):
             return None
         outer = outer.f_back
     return Reader(run.clock, run.chance, frame)
+
+
+def _is_cached(frame: FrameType) -> bool:
+    """Whether it is of a global function with `functools.cache`. Its result belongs to the process, and a replay need not run it."""
+    function = frame.f_globals.get(frame.f_code.co_name)
+    return type(function) is _CACHED_FUNCTION and getattr(inspect.unwrap(function), "__code__", None) is frame.f_code
 
 
 def _part_of(frame: FrameType) -> _Part:
