@@ -7,6 +7,7 @@ its behaviour. The objects are therefore wrapped in place, once. A wrapper does 
 from __future__ import annotations
 
 import asyncio
+import copy
 import functools
 import json
 from collections.abc import AsyncIterator
@@ -18,7 +19,9 @@ from openai.types.responses import ResponseTextDeltaEvent
 
 from ..ai import steps
 from ..codecs import exact
+from ..durations import seconds
 from ..errors import OutcomeUnknown, PayloadError, StepTimeout, UsageError
+from ..worker.replay.scope import current_run
 from ..worker.steps.misses import cause_of
 from ..worker.values.residents import closure
 from .protocol_tools import MessageTool, ProtocolTools
@@ -27,6 +30,7 @@ from .timeline import ModelPreview
 from .usage import ToolUsage
 from .wrappers import Function, deferred, wrap
 
+_TIMEOUTS_MEMO = "tool-timeouts"
 _MODEL_PARAMETERS = ("system_instructions", "input", "model_settings", "tools", "output_schema", "handoffs", "tracing")
 _LAST_EVENTS = ("response.completed", "response.incomplete", "response.failed", "response.error", "error")
 _UNSUPPORTED_TOOLS = (agents.ComputerTool, agents.ApplyPatchTool, agents.LocalShellTool, agents.CustomTool)
@@ -124,12 +128,29 @@ def _part(event: ResponseTextDeltaEvent) -> tuple[object, ...]:
 # Tools
 
 
-async def _list_tools(_run: Settings, original: Function, *args: Any, **kwargs: Any) -> list[Any]:
+async def _list_tools(run: Settings, original: Function, *args: Any, **kwargs: Any) -> list[Any]:
     tools: list[Any] = []
     for tool in await original(*args, **kwargs):
         _instrument_tool(tool, set())
-        tools += tool.expand() if isinstance(tool, ProtocolTools) else [tool]
+        tools += tool.expand() if isinstance(tool, ProtocolTools) else [_without_timeout(tool, run)]
     return tools
+
+
+def _without_timeout(tool: Any, run: Settings) -> Any:
+    """The SDK would tell the model of a timeout, which may then repeat the effect. The step's own timeout pauses the session instead."""
+    has_timeout = isinstance(tool, FunctionTool) and tool.timeout_seconds is not None and tool._agent_instance is None
+    if not has_timeout or tool.timeout_behavior != "error_as_result" or {**run.tool_step, **run.tools.get(tool.name, {})}.get("idempotent"):
+        return tool
+    role = current_run.get()
+    assert role is not None
+    # The journals of releases up to 0.8 have the SDK's timer.
+    role.memos.put(_TIMEOUTS_MEMO, "step" if role.is_live() else "sdk", lasting=True)
+    if role.memos.get(_TIMEOUTS_MEMO) == "sdk":
+        return tool
+    run.timeouts[tool.name] = tool.timeout_seconds
+    untimed = copy.copy(tool)
+    untimed.timeout_seconds = None
+    return untimed
 
 
 async def _list_mcp_tools(server: Any, _run: Settings, original: Function, *args: Any, **kwargs: Any) -> Any:
@@ -162,8 +183,10 @@ async def _invoke_tool(tool: FunctionTool, run: Settings, original: Function, co
     key = f"tool.{name}:{getattr(context, 'tool_call_id', '')}"
     options = {**run.tool_step, **run.tools.get(name, {})}
     # The SDK's own timeout cancels only the role's wait for the step.
-    has_sdk_timeout = tool.timeout_seconds is not None and name == tool.name and "timeout" not in options
-    if has_sdk_timeout:
+    has_sdk_timeout = tool.timeout_seconds is not None and name == tool.name and "timeout" not in options and name not in run.timeouts
+    if name in run.timeouts and not options.get("idempotent"):
+        options["timeout"] = min(run.timeouts[name], seconds(options.get("timeout") or run.timeouts[name]))
+    elif has_sdk_timeout:
         options["timeout"] = tool.timeout_seconds
     usage = ToolUsage(context)
 

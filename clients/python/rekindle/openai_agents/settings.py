@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ..ai.steps import Options
 from ..worker.scope import role_context
@@ -18,6 +18,8 @@ class Settings:
     model_step: Options
     tool_step: Options
     tools: Mapping[str, Options]
+    timeouts: dict[str, float] = field(default_factory=dict)
+    """By the name of a tool: the timeout that its step has taken over from the SDK."""
 
 
 current: ContextVar[Settings | None] = ContextVar("rekindle_openai_agents", default=None)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import copy
 import dataclasses
 from collections.abc import Awaitable, Callable
@@ -52,19 +53,23 @@ class _ToolCall(steps.Recorder, Preview):
         self._params = params
         self._options = options
         self._used = RunUsage()
+        self._was_cancelled = False
 
     async def run(self) -> object:
         ctx = copy.copy(self._params.ctx)
         before, ctx.usage = copy.copy(ctx.usage), copy.copy(ctx.usage)
+        self._was_cancelled = False
         try:
             with durable_unit_scope():
                 result = await self._operation.handler(dataclasses.replace(self._params, ctx=ctx, **self._guarded_tool()))
+                if self._was_cancelled:
+                    steps.stop_if_lost(TimeoutError(f"tool `{self._params.name}` did not finish within its `timeout`"))
                 return self._operation.result_codec.dump(result)
         finally:
             self._used.incr(ctx.usage - before)
 
     def _guarded_tool(self) -> dict[str, Any]:
-        """Pydantic AI turns `ModelRetry` and `ToolFailed` into results, whatever has caused them."""
+        """Pydantic AI turns `ModelRetry` and `ToolFailed` into results, whatever has caused them, and so it does with a timeout."""
         tool = getattr(self._params, "tool", None)
         if not isinstance(tool, FunctionToolsetTool) or self._options.get("idempotent"):
             return {}
@@ -72,6 +77,9 @@ class _ToolCall(steps.Recorder, Preview):
         async def call(*arguments: Any) -> Any:
             try:
                 return await tool.call_func(*arguments)
+            except asyncio.CancelledError:
+                self._was_cancelled = True
+                raise
             except Exception as error:
                 steps.stop_if_lost(error)
                 raise

@@ -271,7 +271,8 @@ async def tool_timeout(world):
         return world.effect("late")
 
     world.calls(("hang", {}))
-    return await run(world, build(world, hang))
+    options = {"tools": {"hang": {"idempotent": True}}} if world.is_durable else {}
+    return await run(world, build(world, hang), **options)
 
 
 @features.add()

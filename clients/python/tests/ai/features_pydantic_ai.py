@@ -214,7 +214,7 @@ async def tool_timeout(world):
         return world.effect("late")
 
     world.calls(("hang", {}))
-    return summary(await build(world, Tool(hang, timeout=0.02)).run("go"))
+    return summary(await build(world, Tool(hang, timeout=0.02, metadata={"rekindle": {"idempotent": True}})).run("go"))
 
 
 @features.add()

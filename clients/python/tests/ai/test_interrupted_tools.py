@@ -1,5 +1,6 @@
 """The ways on from a pause in a call that may have acted."""
 
+import asyncio
 import contextlib
 import uuid
 from collections.abc import Callable, Iterator
@@ -170,6 +171,25 @@ def test_only_a_repeatable_tool_tells_the_model_of_a_lost_reply(sessions: Sessio
     assert count_requests(ConnectionRefusedError(), {}) == count_requests(ConnectionResetError(), {"idempotent": True}) == 2
     with pytest.raises(rekindle.SessionPaused, match="was interrupted"):
         count_requests(ConnectionResetError(), {})
+    assert len(model.requests) == 1
+
+
+@pytest.mark.parametrize("framework", ["pydantic_ai", "openai_agents"])
+def test_the_model_does_not_learn_of_a_framework_s_own_timeout(sessions: Sessions, model: MockModel, framework: str) -> None:
+    async def refund() -> str:
+        """Refunds."""
+        return await asyncio.Future[str]()
+
+    async def main(ctx: rekindle.Context) -> None:
+        if framework == "pydantic_ai":
+            tools = [pydantic_ai.Tool(refund, timeout=0.02)]
+            await pydantic_ai.Agent("openai-chat:mock", tools=tools, capabilities=[Durability()]).run("go")
+        else:
+            await Runner.run(agents.Agent("shop", model="mock", tools=[agents.function_tool(refund, timeout=0.02)]), "go")
+
+    model.script = calling(("refund", {}))
+    with pytest.raises(rekindle.SessionPaused, match="tool `refund` timed out"):
+        sessions.run(workflow(main))
     assert len(model.requests) == 1
 
 

@@ -28,7 +28,7 @@ class Hold(NamedTuple):
 
     def reason(self, error: BaseException) -> str:
         """The agent adds the commands."""
-        cause = "timed out" if isinstance(error, StepTimeout) else "was interrupted"
+        cause = "timed out" if isinstance(error, StepTimeout | TimeoutError) else "was interrupted"
         repeatable, lookup = (self.declaration.replace("OPTIONS", it) for it in ('{"idempotent": True}', '{"unknown": find}'))
         return (
             f"{self.subject} {cause}, and its effect may have happened, so it does not run again. If it is safe to run "
