@@ -1,6 +1,7 @@
 /** What a step's function captures: a change to it stops the role, and a replay compares it. */
 
 import assert from "node:assert/strict";
+import { EventEmitter } from "node:events";
 
 import { encode } from "../src/codecs/plain.js";
 import { operandsOf } from "../src/source/text.js";
@@ -12,11 +13,28 @@ import { pay } from "./prices.js";
 
 const MATCHING = { ledger: { matching: {} } };
 
-class Client {
+class Client extends EventEmitter {
   calls = 0;
 
   call(): number {
     return (this.calls += 1);
+  }
+}
+
+class Cart {
+  items: number[] = [];
+  #total = 0;
+
+  put(cents: number): void {
+    this.items.push(cents);
+  }
+
+  book(cents: number): void {
+    this.#total += cents;
+  }
+
+  total(): number {
+    return this.#total;
   }
 }
 
@@ -76,7 +94,42 @@ test("a step that assigns while the role runs stops it, and one that only reads 
   }
 });
 
-test("clients and the variables of the process may change", async () => {
+test("a change to an instance of the app's class stops the role, also in a private field or beside another step", async () => {
+  for (const method of ["put", "book", "total"] as const) {
+    const frames = await afterStep(async (ctx) => {
+      const cart = new Cart();
+      await ctx.step("use", () => cart[method](300));
+    });
+    assert.equal(frames.some((frame) => frame.type === "failed" && frame.error.includes("variable `cart`")), method !== "total");
+  }
+  let finish = (): void => undefined;
+  const finished = new Promise<void>((resolve) => (finish = resolve));
+  const agent = new Agent(
+    appOf(async (ctx) => {
+      const cart = new Cart();
+      await Promise.all([ctx.step("slow", () => finished.then(() => cart.book(1))), ctx.step("quick", () => 5).then(finish)]);
+    }),
+  );
+  await agent.start(MATCHING);
+  await agent.send({ type: "run", request: 1 });
+  assert.match(only(await agent.step(2), "complete").payload.contentType, /;changed=cart/);
+});
+
+test("a step tells the agent the digests of the neighbours of a captured counter", async () => {
+  const called = async (attempt: number): Promise<(Frame & { type: "step" })["call"]> => {
+    const agent = new Agent(
+      appOf((ctx) => {
+        const counter = attempt;
+        return ctx.step("charge", () => counter);
+      }),
+    );
+    return only(await agent.start(MATCHING), "step").call;
+  };
+  assert.equal((await called(2))?.adjacent?.[0], (await called(1))?.signature?.arguments[0]?.[1] ?? "no digest");
+  assert.equal((await called(1000))?.adjacent, undefined);
+});
+
+test("the clients of libraries and the variables of the process may change", async () => {
   const effects: string[] = [];
   const frames = await afterStep(async (ctx) => {
     const [client, log] = [new Client(), effects];

@@ -129,7 +129,11 @@ test("a timer that overtakes a call is recorded, and one that races with nothing
   const pause = (): Promise<void> => new Promise((resolve) => setTimeout(resolve, 20));
   const races: ((ctx: Context) => Promise<unknown>)[] = [
     (ctx) => Promise.race([ctx.receive("b"), pause()]),
-    (ctx) => ctx.receive("b", { signal: AbortSignal.timeout(20) }).catch(() => undefined),
+    (ctx) => {
+      const controller = new AbortController();
+      setTimeout(() => controller.abort(), 20);
+      return ctx.receive("b", { signal: controller.signal }).catch(() => undefined);
+    },
     pause,
   ];
   for (const race of races) {

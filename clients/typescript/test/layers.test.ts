@@ -96,10 +96,10 @@ test("only these files use stack traces, source text, the inspector or patches",
       /Function\.prototype\.toString|\b(textOf|shapeOf|parametersOf|sourceFile)\(|String\((run|fn)\)/,
       "app source/files source/sites source/text testing/mocks worker/steps/captures worker/steps/released worker/steps/signing",
     ],
-    [/"node:inspector"/, "serving/blockage serving/service worker/steps/attempt worker/steps/captures worker/steps/watchdog"],
+    [/"node:inspector"/, "serving/blockage serving/service worker/steps/attempt worker/steps/inspector worker/steps/watchdog"],
     [
       /defineProperty\(globalThis|Reflect\.set\(Promise|Symbol\.hasInstance|\b(console|Error|Promise|Date|globalThis)(\.[\w.]+|\[\w+\]) = |"unhandledRejection"/,
-      "codecs/subclasses source/sites testing/command worker/interception worker/process worker/rejections worker/steps/captures worker/steps/losses worker/steps/watchdog",
+      "codecs/subclasses source/sites testing/command worker/interception worker/process worker/rejections worker/steps/inspector worker/steps/losses worker/steps/watchdog",
     ],
   ];
   const files = filesBelow(join(PACKAGE, "src")).sort();

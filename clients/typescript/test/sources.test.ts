@@ -6,17 +6,21 @@ import { randomBytes, randomUUID, webcrypto } from "node:crypto";
 import type { RoleFunction, RoleOptions } from "../src/index.js";
 import { unixMs } from "../src/real-time.js";
 import { textOf } from "../src/source/text.js";
+import { Landmarks } from "../src/worker/matching/landmarks.js";
+import { Prelude } from "../src/worker/replay/prelude.js";
 import type { Start } from "../src/worker/transport/frames.js";
 import { Agent, type Frame, appOf, memosOf, only, resultOf } from "./agent.js";
 import { test } from "./limit.js";
 
 const HOUR_MS = 3_600_000;
+const FORMATTER = new Intl.DateTimeFormat("en", { second: "numeric", fractionalSecondDigits: 3 });
 const SOURCES: Record<string, () => unknown> = {
   "Date.now": () => Date.now(),
   "new Date": () => new Date().getTime(),
   "a subclass of Date": () => new (class extends Date {})().getTime(),
   "performance.now": () => performance.now(),
   "process.hrtime": () => [process.hrtime(), String(process.hrtime.bigint())],
+  "Intl.DateTimeFormat": () => [FORMATTER.format(), FORMATTER.formatToParts()],
   "Math.random": () => Math.random(),
   randomUUID: () => randomUUID(),
   "webcrypto.randomUUID": () => webcrypto.randomUUID(),
@@ -181,4 +185,52 @@ test("a replay does not wait for the hour by which a shared limiter is ahead of 
 
 test("a replaced function keeps the text that identifies it as a step", () => {
   assert.equal(textOf(Date.now), "function now() { [native code] }");
+});
+
+test("a signal of AbortSignal.timeout that has expired in the first run has expired in the replay, and no other has", async () => {
+  const session = new Session(async (ctx) => {
+    const [short, long] = [AbortSignal.timeout(20), AbortSignal.timeout(HOUR_MS)];
+    const either = (AbortSignal as unknown as { any(signals: AbortSignal[]): AbortSignal }).any([long, short]);
+    await ctx.sleep(1);
+    if (isFirstRun) waitRealMs(30);
+    const seen = [short.aborted, either.aborted, long.aborted];
+    await ctx.sleep(1);
+    return seen;
+  });
+  let isFirstRun = true;
+  assert.deepEqual(await session.play(), [true, true, false]);
+  isFirstRun = false;
+  assert.deepEqual(await session.play(), [true, true, false]);
+});
+
+test("a durable timer ends a wait that has a signal of AbortSignal.timeout", async () => {
+  const run: RoleFunction = (ctx) => ctx.signal("paid", { signal: AbortSignal.timeout(HOUR_MS) }).catch((error: Error) => error.name);
+  const agent = new Agent(appOf(run));
+  const earliest = unixMs();
+  const { request, at } = only(await agent.start({ now: earliest }), "sleep");
+  assert.ok(Number(at) >= earliest + HOUR_MS);
+  only(await agent.send({ type: "fired", request, now: Number(at) }), "withdraw");
+  assert.equal(resultOf(await agent.send({ type: "fired", request: 1, now: Number(at) })), "TimeoutError");
+});
+
+test("a replay repeats the predictions of a first run although it finds few records", async () => {
+  const session = new Session(async (ctx) => {
+    Array.from({ length: 3000 }, () => performance.now());
+    await ctx.sleep(1);
+    return Date.now();
+  });
+  await session.play();
+  // The agent deletes the records before a checkpoint.
+  session.memos = Object.fromEntries(Object.entries(session.memos).filter(([key]) => !key.startsWith("clock/")));
+  assert.equal(await session.play(), session.began + 1);
+});
+
+test("a restored role gets no first-round value of a site that overlaps one in its loop", () => {
+  const first = new Prelude(new Landmarks(), () => undefined);
+  for (const site of ["wall 1 ", "wall 1 2 ", "wall 3 "]) first.note(site, site);
+  first.endRound();
+  first.note("wall 1 2 ", "later");
+  const restored = new Prelude(new Landmarks(), () => undefined);
+  restored.restore(first.values);
+  assert.deepEqual(["wall 1 ", "wall 1 2 ", "wall 3 "].map((site) => restored.repeat(site)), [undefined, undefined, "wall 3 "]);
 });

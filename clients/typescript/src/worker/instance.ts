@@ -145,7 +145,7 @@ export class Instance implements Caller {
     return (this.#sources = {
       clock,
       chance: new Chance(progress, memos, this.lineage),
-      replayLagMs: () => (progress.isLive ? 0 : clock.lagMs),
+      isReplaying: () => !progress.isLive && !this.gate.isClosed,
       hasPendingCalls: () => this.#answers().length > 0,
     });
   }

@@ -1,6 +1,6 @@
 /**
- * Routes a role's calls of `Date`, `performance.now`, `process.hrtime`, `Math.random` and `randomUUID` to its own clock and draws.
- * Other code gets the originals.
+ * Routes a role's calls of `Date`, `performance.now`, `process.hrtime`, `Intl.DateTimeFormat`, `AbortSignal.timeout`, `Math.random` and
+ * `randomUUID` to its own clock and draws. Other code gets the originals.
  *
  * It takes effect when the SDK is imported, because a module keeps a function that it has copied before.
  */
@@ -11,6 +11,7 @@ import timers from "node:timers/promises";
 
 import { originals, steadyMs, steadyNs } from "../real-time.js";
 import { stackFrames } from "../source/sites.js";
+import { Deadline, deadlines } from "./replay/deadlines.js";
 import { type Sources, scope } from "./steps/scope.js";
 
 /** Tracers and loggers, which a replay need not run in the same way. */
@@ -44,14 +45,23 @@ function replace<Real extends object>(real: Real, handler: ProxyHandler<Real>): 
   return proxy;
 }
 
-/** Replaces a method. `read` gets the arguments of a role's call. */
-function hook<Owner extends object>(owner: Owner, name: keyof Owner, read: (sources: Sources, given: unknown[]) => unknown): void {
+/** Gets the arguments of a role's call, and the real method. */
+type Reader = (sources: Sources, given: unknown[], real: (...values: unknown[]) => unknown) => unknown;
+
+/** Replaces a method. */
+function hook<Owner extends object>(owner: Owner, name: keyof Owner, read: Reader): void {
   const apply = (real: () => unknown, self: unknown, given: unknown[]): unknown => {
     const sources = findSources();
-    return sources === undefined ? Reflect.apply(real, self, given) : read(sources, given);
+    const call = (...values: unknown[]): unknown => Reflect.apply(real, self, values);
+    return sources === undefined ? call(...given) : read(sources, given, call);
   };
   const real = owner[name] as () => unknown;
   Object.assign(owner, { [name]: replace(real, { apply }) });
+}
+
+/** How far the latest reading of a replay was behind the real time. */
+function replayLagMs(sources: Sources | undefined): number {
+  return sources?.isReplaying() ? sources.clock.lagMs : 0;
 }
 
 function nanoseconds({ clock }: Sources): bigint {
@@ -78,17 +88,60 @@ function hookClocks(): void {
   });
 }
 
+/** Without a date, a formatter takes the present. */
+function hookFormatters(): void {
+  const { prototype } = Intl.DateTimeFormat;
+  const read: Reader = ({ clock }, [date = clock.unixMs()], real) => real(date);
+  hook(prototype, "formatToParts", read);
+  const bound = Object.getOwnPropertyDescriptor(prototype, "format")?.get as () => () => string;
+  Object.defineProperty(prototype, "format", {
+    get(this: Intl.DateTimeFormat): unknown {
+      const owner = { format: bound.call(this) };
+      hook(owner, "format", read);
+      return owner.format;
+    },
+  });
+}
+
+function hookAbortSignals(): void {
+  hook(AbortSignal, "timeout", (sources, [ms], real) => {
+    if (!Number.isInteger(ms) || Number(ms) < 0) return real(ms);
+    const deadline = new Deadline(sources.clock, Number(ms), () => sources.isReplaying());
+    return expireBy(deadline, deadline.signal);
+  });
+  if (!("any" in AbortSignal)) return;
+  hook(AbortSignal as { any?: unknown }, "any", (_sources, [signals], real) => {
+    const known = Array.isArray(signals) ? signals.flatMap((signal: AbortSignal) => deadlines.get(signal) ?? []) : [];
+    const [earliest] = known.sort((one, other) => one.at.getTime() - other.at.getTime());
+    const signal = real(signals) as AbortSignal;
+    return earliest === undefined ? signal : expireBy(earliest, signal);
+  });
+}
+
+function expireBy(deadline: Deadline, signal: AbortSignal): AbortSignal {
+  deadlines.set(signal, deadline);
+  const isAborted = (): boolean => {
+    const real = Reflect.get(AbortSignal.prototype, "aborted", signal);
+    if (findSources()?.clock !== deadline.clock) return real;
+    return deadline.hasPassed() || (real && signal.reason !== deadline.reason);
+  };
+  const throwIfAborted = (): void => {
+    if (isAborted()) throw signal.reason;
+  };
+  return Object.defineProperties(signal, { aborted: { get: isAborted }, throwIfAborted: { value: throwIfAborted } });
+}
+
 /**
  * A rate limiter that sessions share finds that a replay's time has run backwards, and waits for the difference. So a timer that a
  * replay sets ends early if it has passed by the role's clock, and the role waits for nothing else.
  */
 function hookTimers(): void {
   const isLate = (delay: unknown): delay is number =>
-    typeof delay === "number" && delay > POLL_INTERVAL_MS && (roleSources()?.replayLagMs() ?? 0) > POLL_INTERVAL_MS;
+    typeof delay === "number" && delay > POLL_INTERVAL_MS && replayLagMs(roleSources()) > POLL_INTERVAL_MS;
   const real = setTimeout;
   const poll = (callback: () => void, delay: number): NodeJS.Timeout => {
     const [sources, began] = [roleSources(), steadyMs()];
-    const passed = began + delay - (sources?.replayLagMs() ?? 0);
+    const passed = began + delay - replayLagMs(sources);
     const timer: NodeJS.Timeout = real(() => {
       if (steadyMs() < began + delay && (steadyMs() < passed || sources?.hasPendingCalls())) return void timer.refresh();
       sources?.clock.skip(delay);
@@ -111,6 +164,8 @@ function hookTimers(): void {
 }
 
 hookClocks();
+hookFormatters();
+hookAbortSignals();
 hookTimers();
 hook(Math, "random", ({ chance }) => chance.random());
 hook(crypto, "randomUUID", ({ chance }) => chance.uuid());

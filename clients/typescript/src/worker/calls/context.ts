@@ -26,7 +26,7 @@ import type { StepPlan } from "../steps/plan.js";
 import { preview } from "../steps/previews.js";
 import { argumentsDigest } from "../steps/released.js";
 import { scope } from "../steps/scope.js";
-import { StepSigner, checkVaries } from "../steps/signing.js";
+import { StepSigner, adjacentDigests, checkVaries } from "../steps/signing.js";
 import { Answer } from "../transport/answer.js";
 import type { FromWorker } from "../transport/frames.js";
 import { declaredName, memberIndex } from "../transport/names.js";
@@ -119,7 +119,7 @@ export class RoleContext extends RoleSignals implements Context {
       instance.setup.noteCall("`ctx.receive`");
       const answer = new Answer<Delivery>();
       instance.waits.mailbox.receive(from, answer);
-      instance.gate.rejectOn(signal, answer);
+      instance.waits.rejectOn(signal, answer);
       if (timeoutMs !== undefined && !answer.done) {
         const timer = instance.waits.startTimer(timeoutMs);
         const expire = (): void => answer.reject(new Timeout(`no message from ${from ?? "any role"} arrived in time`));
@@ -292,7 +292,7 @@ export class RoleContext extends RoleSignals implements Context {
         recorded,
         digest: args === undefined ? undefined : argumentsDigest(args),
         signature,
-        ledger: describeCall(instance, fn, options, instance.waits.inbox.tokens),
+        ledger: { ...describeCall(instance, fn, options, instance.waits.inbox.tokens), adjacent: readonly ? undefined : adjacentDigests(captures) },
         arguments: shown !== undefined && instance.app.recordsArguments ? preview([shown].flat()) : undefined,
         limit: limited,
         origin: new Error(),
@@ -324,7 +324,7 @@ export class RoleContext extends RoleSignals implements Context {
       const timer = instance.waits.startTimer(ms, date, key, signature);
       // Edited code need not return to a timer that the role has aborted.
       if (signature && signal) timer.promise.catch(() => signal.aborted && instance.memos.put(`cancelled/${key}`, ""));
-      instance.gate.rejectOn(signal, timer);
+      instance.waits.rejectOn(signal, timer);
       return timer.promise;
     });
   }

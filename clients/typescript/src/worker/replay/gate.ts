@@ -98,17 +98,4 @@ export class Gate {
     this.requests.markRace(cause);
     this.link.warnOnce(`${cause}. A replay may stop there; use \`ctx.sleep\`, a \`timeout\` option or a step instead`);
   }
-
-  /** Rejects a call when the signal aborts. */
-  rejectOn(signal: AbortSignal | undefined, answer: Pending & { promise: Promise<unknown> }): void {
-    if (signal === undefined) return;
-    const origin = new Error();
-    const abort = (): void => {
-      if (!answer.done) this.checkTurn(origin);
-      answer.reject(signal.reason);
-    };
-    const release = (): void => signal.removeEventListener("abort", abort);
-    signal.addEventListener("abort", abort);
-    answer.promise.then(release, release);
-  }
 }

@@ -31,7 +31,10 @@ export class Inbox {
   readonly #waits = new Map<number, Wait>();
   readonly #unclaimed: [string, Received][] = [];
 
-  constructor(private readonly recorder: Recorder) {}
+  constructor(
+    private readonly recorder: Recorder,
+    private readonly rejectOn: (signal: AbortSignal | undefined, answer: Wait["answer"]) => void,
+  ) {}
 
   get hasRequests(): boolean {
     return this.#waits.size > 0;
@@ -59,7 +62,7 @@ export class Inbox {
     const request = requests.next();
     this.#waits.set(request, wait);
     link.write({ type: "listen", request, key, exclusive: about !== undefined, ...listen }, about);
-    gate.rejectOn(signal, wait.answer);
+    this.rejectOn(signal, wait.answer);
     wait.answer.promise.catch(() => this.#waits.has(request) && void this.#withdraw(wait));
     return wait.answer.promise;
   }

@@ -6,29 +6,24 @@
  */
 
 import { createHash } from "node:crypto";
-import { Session } from "node:inspector";
 import { types } from "node:util";
 
 import { isRecord } from "../../codecs/digests.js";
-import { operandsOf, parametersOf, textOf } from "../../source/text.js";
+import { operandsOf, parametersOf, textOf, tokensOf } from "../../source/text.js";
 import { boundCall } from "./declarations.js";
+import { type Scope, isOfApp, privateFieldsOf, scopesOf } from "./inspector.js";
 
 const REMEMBERED_FUNCTIONS = 4096;
-const BRIDGE = "rekindle.captures";
 /** The watch for changes stops after so many parts of one value. */
 const WATCHED_PARTS = 100_000;
 /** A larger value is not compared in a replay, because a loop over it would digest it for each step. */
 const COMPARED_PARTS = 512;
+const MAX_COUNTER = 100;
 const NAMES = /(?<![\w$]|[^.]\.)[A-Za-z_$][\w$]*/g;
 /** Matches the variable at the root of an assignment, or of a call that changes a collection. */
 const TARGETS =
-  /(?:\+\+|--|\bdelete\s)\s*([\w$]+)|(?<![\w$.])([A-Za-z_$][\w$]*)(?:\.[\w$]+|\[[^\]]*\])*(?:\s*(?:\+\+|--|(?:[-+*/%|&^]|\*\*|\|\||&&|\?\?)?=(?![=>]))|\.(?:add|clear|delete|pop|push|set|shift|sort|splice|unshift)\()/g;
+  /(?:\+\+|--|\bdelete\s)\s*([\w$]+)|(?<![\w$.])([A-Za-z_$][\w$]*)(?:\.#?[\w$]+|\[[^\]]*\])*(?:\s*(?:\+\+|--|(?:[-+*/%|&^]|\*\*|\|\||&&|\?\?)?=(?![=>]))|\.(?:add|clear|delete|pop|push|set|shift|sort|splice|unshift)\()/g;
 const DESTRUCTURING = /[\]}]\s*=(?![=>])/;
-
-interface Scope {
-  readonly description: string;
-  readonly object: Record<string, unknown>;
-}
 
 /** The scopes around a role's function, and the objects in them. They belong to the process. */
 interface Surroundings {
@@ -42,9 +37,8 @@ const independent = new Set<string>();
 /** By the names and texts of steps. */
 const modules = new Map<string, Record<string, unknown>>();
 const surroundings = new WeakMap<object, Surroundings>();
-/** Passes values to and from the inspector. */
-const bridge: { subject?: unknown; scopes?: Scope[] } = {};
-let session: Session | undefined;
+/** By prototype. */
+const classTexts = new WeakMap<object, string | undefined>();
 
 /** The arguments of a function of `step`, or the variables of a closure, from its request on. */
 export class Captures {
@@ -65,9 +59,14 @@ export class Captures {
   /** The variables of a closure that hold small, plain data. */
   comparable(): [name: string, value: unknown][] {
     return [...this.#variables].filter(([, value]) => {
-      const parts = partsOf(value, this.resources, COMPARED_PARTS + 1);
+      const parts = partsOf(value, (part) => this.resources.has(part), COMPARED_PARTS + 1);
       return parts.length > 0 && parts.length <= COMPARED_PARTS;
     });
+  }
+
+  /** Those of them that are small integers, such as the number of a retry. */
+  counters(): number[] {
+    return [...this.#variables.values()].filter((it): it is number => Number.isInteger(it) && Math.abs(Number(it)) <= MAX_COUNTER);
   }
 
   /** The numbers in an arrow function without a block, and those in the variables of its module that it names. */
@@ -90,18 +89,35 @@ export class Captures {
   /** Returns a function that names a variable which has changed since. If the role has run meanwhile, only the step's own targets count. */
   watch(): ((hasRoleRun: boolean) => string | undefined) | undefined {
     if (this.#variables.size === 0) return undefined;
-    const targets = new Set(Array.from(this.#code.matchAll(TARGETS), (match) => match[1] ?? match[2]));
+    const targets = targetsOf(this.#code);
     const mayAssign = boundCall(this.fn) === undefined && (DESTRUCTURING.test(this.#code) || [...this.#variables.keys()].some((it) => targets.has(it)));
     const read = (): Map<string, unknown> => (mayAssign ? this.#read() : this.#variables);
-    const before = Array.from(read(), ([name, value]) => [name, partsOf(value, this.resources, WATCHED_PARTS)] as const);
+    const { objects } = surroundingsOf(this.role);
+    const contents = (value: unknown): unknown[] =>
+      partsOf(value, (part) => this.resources.has(part) || objects.has(part), WATCHED_PARTS, true);
+    const before = Array.from(read(), ([name, value]) => [name, contents(value)] as const);
     return (hasRoleRun) => {
       const after = read();
       return before.find(([name, parts]) => {
-        if (hasRoleRun && !targets.has(name)) return false;
-        const present = partsOf(after.get(name), this.resources, WATCHED_PARTS);
+        if (hasRoleRun && !targets.has(name) && !this.#callsMutator(after.get(name))) return false;
+        const present = contents(after.get(name));
         return present.length !== parts.length || present.some((part, at) => !Object.is(part, parts[at]));
       })?.[0];
     };
+  }
+
+  /** Whether the step names a method of this object that changes it, directly or through other methods. */
+  #callsMutator(value: unknown): boolean {
+    if (!(value instanceof Object) || classTextOf(value) === undefined) return false;
+    const prototype = Object.getPrototypeOf(value) as object;
+    const names = new Set(tokensOf(this.#code));
+    for (const name of names) {
+      const method = methodText(prototype, name);
+      // The text of a private method cannot be read.
+      if (targetsOf(method).has("this") || /this\.#[\w$]+\(/.test(method)) return true;
+      for (const inner of tokensOf(method)) names.add(inner);
+    }
+    return false;
   }
 
   #read(): Map<string, unknown> {
@@ -136,34 +152,66 @@ export class Captures {
   }
 }
 
-/** The keys and the primitive values in plain data. A client or a connection may change freely, so it has none, like `undefined`. */
-function partsOf(root: unknown, resources: ReadonlySet<unknown>, limit: number): unknown[] {
+function targetsOf(code: string): Set<string | undefined> {
+  return new Set(Array.from(code.matchAll(TARGETS), (match) => match[1] ?? match[2]));
+}
+
+function methodText(prototype: object | null, name: string): string {
+  if (prototype === null || name === "constructor") return "";
+  const method: unknown = Object.getOwnPropertyDescriptor(prototype, name)?.value;
+  return typeof method === "function" ? textOf(method) : methodText(Object.getPrototypeOf(prototype) as object | null, name);
+}
+
+/** The text of an object's class and of its bases, if the app defines them all. */
+function classTextOf(value: object): string | undefined {
+  const prototype = Object.getPrototypeOf(value) as object | null;
+  if (prototype === null || prototype === Object.prototype) return "";
+  if (!classTexts.has(prototype)) {
+    const type: unknown = prototype.constructor;
+    const bases = classTextOf(prototype);
+    classTexts.set(prototype, bases !== undefined && typeof type === "function" && isOfApp(type) ? textOf(type) + bases : undefined);
+  }
+  return classTexts.get(prototype);
+}
+
+/**
+ * The keys and the primitive values in plain data and, with `hasInstances`, in the instances of the app's classes. An object of a
+ * library or of the process may change freely, so it has none, like `undefined`.
+ */
+function partsOf(root: unknown, isResource: (value: object) => boolean, limit: number, hasInstances = false): unknown[] {
   const parts: unknown[] = [];
   const seen = new Set<unknown>([root]);
   const add = (key: unknown, value: unknown): void => {
-    if (value === undefined || value === null || typeof value === "function" || resources.has(value) || types.isProxy(value)) return;
+    if (value === undefined || value === null || typeof value === "function" || types.isProxy(value)) return;
     if (typeof value !== "object") return void parts.push(key, value);
+    if (isResource(value)) return;
     if (types.isDate(value)) return void parts.push(key, value.getTime());
     if (ArrayBuffer.isView(value)) {
       return void parts.push(key, createHash("sha1").update(new Uint8Array(value.buffer, value.byteOffset, value.byteLength)).digest("hex"));
     }
-    if (!(Array.isArray(value) || types.isMap(value) || types.isSet(value) || isRecord(value))) return;
+    if (!(isCollection(value) || isRecord(value) || (hasInstances && classTextOf(value) !== undefined))) return;
     parts.push(key);
     seen.add(value);
   };
   add("", root);
   // The set grows meanwhile.
   for (const value of parts.length === 1 ? seen : []) {
-    const isCollection = Array.isArray(value) || types.isMap(value) || types.isSet(value);
-    const entries = isCollection
-      ? (value as unknown[]).entries()
-      : Object.entries(Object.getOwnPropertyDescriptors(value)).map(([key, it]): [unknown, unknown] => [key, it.value]);
+    const entries = isCollection(value) ? (value as unknown[]).entries() : fieldsOf(value as object, hasInstances);
     for (const [key, item] of entries) {
       if (parts.length >= limit) return parts;
       add(key, item);
     }
   }
   return parts;
+}
+
+function isCollection(value: unknown): boolean {
+  return Array.isArray(value) || types.isMap(value) || types.isSet(value);
+}
+
+function fieldsOf(value: object, hasPrivate: boolean): [unknown, unknown][] {
+  const fields = Object.entries(Object.getOwnPropertyDescriptors(value)).map(([key, it]): [unknown, unknown] => [key, it.value]);
+  return hasPrivate && classTextOf(value)?.includes("#") ? [...fields, ...privateFieldsOf(value)] : fields;
 }
 
 function isNumber(value: unknown): value is number {
@@ -184,29 +232,4 @@ function surroundingsOf(role: object): Surroundings {
 /** The inspector returns a copy of a scope each time. */
 function identify({ description, object }: Scope): string {
   return `${description} ${Object.keys(object).join()}`;
-}
-
-/** Innermost first, without the global ones. A session with its own thread answers synchronously. */
-function scopesOf(fn: object): Scope[] {
-  // The process may have several copies of this package.
-  Object.defineProperty(globalThis, Symbol.for(BRIDGE), { value: bridge, configurable: true });
-  if (session === undefined) {
-    session = new Session();
-    session.connect();
-  }
-  const [inspector, shared] = [session, `globalThis[Symbol.for("${BRIDGE}")]`];
-  bridge.subject = fn;
-  inspector.post("Runtime.evaluate", { expression: `${shared}.subject`, objectGroup: BRIDGE }, (error, subject) => {
-    if (error) return;
-    inspector.post("Runtime.getProperties", { objectId: subject.result.objectId, ownProperties: true }, (_, found) => {
-      const { internalProperties } = (found ?? {}) as import("node:inspector").Runtime.GetPropertiesReturnType;
-      const objectId = internalProperties?.find(({ name }) => name === "[[Scopes]]")?.value?.objectId;
-      const functionDeclaration = `function () { ${shared}.scopes = Array.from(this); }`;
-      if (objectId !== undefined) inspector.post("Runtime.callFunctionOn", { objectId, functionDeclaration });
-    });
-  });
-  inspector.post("Runtime.releaseObjectGroup", { objectGroup: BRIDGE });
-  const { scopes = [] } = bridge;
-  bridge.subject = bridge.scopes = undefined;
-  return scopes.filter(({ description }) => !/^(Global|Script)/.test(description));
 }

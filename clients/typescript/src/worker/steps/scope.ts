@@ -14,8 +14,7 @@ import type { Environment } from "./environment.js";
 export interface Sources {
   readonly clock: Clock;
   readonly chance: Chance;
-  /** How far the latest reading of a replay was behind the real time. */
-  replayLagMs(): number;
+  isReplaying(): boolean;
   hasPendingCalls(): boolean;
 }
 

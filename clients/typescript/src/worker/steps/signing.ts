@@ -1,6 +1,6 @@
 /** Computes the digests of arguments by which the agent matches a role's steps with their records in a replay. */
 
-import { digestOf, isRecord } from "../../codecs/digests.js";
+import { Digests, digestOf, isRecord } from "../../codecs/digests.js";
 import type { StepOptions } from "../../context.js";
 import { UsageError } from "../../errors.js";
 import { mayBeMinified, parametersOf, shapeOf } from "../../source/text.js";
@@ -19,6 +19,13 @@ export function checkVaries(step: string, varies: unknown): void {
   const isValid = (it: unknown): boolean => (typeof it === "string" && it !== "") || (Number.isInteger(it) && Number(it) >= 0);
   if (varies === undefined || (Array.isArray(varies) && varies.every(isValid))) return;
   throw new UsageError(`the \`varies\` of step \`${step}\` must list names or positions of arguments, such as ["body"] or [1]`);
+}
+
+/** The digests that a signature would have if a captured counter were one less or one more, as in the previous pass of a retry loop. */
+export function adjacentDigests(captures: Captures | undefined): number[] | undefined {
+  const neighbours = captures?.counters().flatMap((counter) => [counter - 1, counter + 1]) ?? [];
+  const digests = neighbours.flatMap((number) => new Digests(number, { maxFields: 1 }).fields.get("")?.digest ?? []);
+  return digests.length > 0 ? digests : undefined;
 }
 
 export class StepSigner {

@@ -196,7 +196,7 @@ export class Step {
       instance.memos.dispute(
         `change/${name}`,
         `step \`${name}\` at ${lineOf(plan.origin ?? new Error())} changed the role's variable \`${changed}\`, and a replay ` +
-          "would miss that change; return the new value from the step instead",
+          "would miss that change; return the new value from the step instead, and keep a client in a variable of the module",
       );
     }
     if (this.#running?.knowsStop ?? instance.memos.get(`partial/${key}`) !== undefined) {

@@ -51,6 +51,7 @@ export interface LedgerCall {
   intent?: string;
   unordered?: boolean;
   portable?: boolean;
+  adjacent?: number[];
 }
 
 /** What the agent compares to find the record of a request. */
