@@ -27,9 +27,17 @@ def check_keys(case: Case) -> None:
             case.require(receipt.key not in used, _key_rule(action), f"{receipt} has the key of another request or session")
             # A rewind that names a step without a success runs it again under its key.
             is_retried = case.is_named(receipt, case.evidence.rewound)
-            is_allowed = action.recovery == "idempotent" or len(events) <= (1 + is_retried) * (1 + _requested_retries(action))
+            calls = 1 + is_retried + _calls_after_doubt(case, action)
+            is_allowed = action.recovery == "idempotent" or len(events) <= calls * (1 + _requested_retries(action))
             case.require(is_allowed, "twice", f"{receipt} ran {len(events)} times")
             used.add(receipt.key)
+
+
+def _calls_after_doubt(case: Case, action: Action) -> int:
+    """A program that has a step twice makes the second call under the key of the first, if that has ended in doubt."""
+    copies = max(sum(it.id == action.id for it in walk(variant)) for round in case.plan.rounds for variant in round.variants)
+    doubts = [it for it in case.evidence.of(*FAILURES) if it.id == action.id and (it.event != "error" or action.trouble == "lost")]
+    return min(max(copies - 1, 0), len(doubts))
 
 
 def _key_rule(action: Action) -> str:

@@ -37,10 +37,11 @@ def check_reports(case: Case) -> None:
     can_undo_all = all(it.reversible and it.recovery != "none" and not it.may_fail for it in calls)
     # A rollback during a stop is not followed by another execution.
     repeats_all = evidence.status == "completed" and case.plan.mode in ("replay", "patient") and not case.is_rewound
+    causes = (_may_be_taken_over, _has_lost_its_retry, _has_lost_its_draw, _is_inherited, _has_raised_into_stop)
     for report in evidence.orphans:
         if is_callback(report):
             has_cause = bool(evidence.rollbacks and evidence.of("delivered"))
-        elif any(cause(case, report) for cause in (_may_be_taken_over, _has_lost_its_retry, _has_lost_its_draw, _is_inherited)):
+        elif any(cause(case, report) for cause in causes):
             has_cause = True
         elif can_undo_all:
             has_cause = False
@@ -53,6 +54,12 @@ def check_reports(case: Case) -> None:
             seen = {receipt.id for receipt in evidence.receipts("seen")} - _lost_outcomes(case)
             has_cause = case.plan.mode != "replay" or ":" in report.name or not seen.issuperset(_candidates(case, report))
         case.require(has_cause, "needless report", f"{report} is reported")
+
+
+def _has_raised_into_stop(case: Case, report: Report) -> bool:
+    """An error that was passing through a cleanup when the stop arrived ends its role during the stop, which lists it."""
+    last = [it.event for it in case.evidence.of("variant", "raise", "finally") if it.role == report.role][-2:]
+    return "a planned failure" in report.arguments and last == ["raise", "finally"] and case.evidence.status == "cancelled"
 
 
 def _lost_outcomes(case: Case) -> set[str]:

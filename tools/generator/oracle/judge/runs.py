@@ -34,6 +34,8 @@ class ClaimedRun:
         self.posts: list[tuple[Receipt, Receipt]] = []
         self.shown: dict[str, list[str]] = {"publish": [], "label": [], "output": []}
         self.violations: list[Violation] = []
+        self._doubts: dict[int, frozenset[Receipt]] = {}
+        """By the id of a call that has failed after it may have acted: the receipts before it. An equal call continues it."""
         past: frozenset[Receipt] = frozenset()
         for round, (variant, values) in zip(plan.rounds, result, strict=True):
             past = self._follow(round.variants[variant], values, past, "")
@@ -51,9 +53,11 @@ class ClaimedRun:
                 self._observe(action, value)
             elif receipt := self._call(action, value, basis if action.dependent else ""):
                 self._require(receipt not in self.receipts, "shared", f"{receipt} answers two requests")
-                self.receipts[receipt] = past
+                self.receipts[receipt] = self._doubts.pop(action.id, past) & past
                 past |= {receipt}
                 basis = basis if action.kind == "child" else receipt.key
+            elif value != "error" or action.trouble == "lost":
+                self._doubts.setdefault(action.id, past)
         return past
 
     def _call(self, action: Action, value: Any, basis: str) -> Receipt | None:
