@@ -61,7 +61,8 @@ fn from_deployment(args: &ProtocolCodegen) -> Result<Source> {
         return Err(exit::usage(format!("{flags}; a deployment file sets them itself")));
     }
     let file = DeploymentFile::read(&args.file)?;
-    let (program, image) = file.protocol(args.file.parent().unwrap_or(Path::new("")), &args.sizes.by_family())?;
+    let program = file.program(args.file.parent().unwrap_or(Path::new("")), &args.sizes.by_family())?;
+    let image = program.compile(file.name.as_deref()).map_err(protocols::invalid)?;
     let policy = file.policy(&image).with_context(|| format!("in {}", args.file.display()))?;
     Ok(Source { image, types: program.payload_types(), modes: policy.into_iter().map(|(mode, _)| mode).collect() })
 }
