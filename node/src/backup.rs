@@ -356,10 +356,11 @@ mod tests {
     use std::net::TcpListener;
     use std::time::Duration;
 
-    use rekindle_proto::convert::request;
     use rekindle_proto::v1;
     use rekindle_rpc::Client;
-    use rekindle_statemachine::ids::EntryTime;
+    use rekindle_statemachine::access::{Access, Permission, TokenDigest};
+    use rekindle_statemachine::command::Command;
+    use rekindle_statemachine::ids::{EntryTime, TokenName};
 
     use super::file::tests::saved;
     use super::*;
@@ -399,17 +400,13 @@ mod tests {
         assert!(format!("{:?}", prepared.write("127.0.0.1:1")).contains("has changed during the restore"));
     }
 
-    fn protocol(name: &str) -> v1::RegisterProtocolRequest {
-        let text = format!("module {name};\nglobal protocol {name}(role A, role B) {{ ping() from A to B; }}\n");
-        let (path, main) = (format!("{name}.scr"), format!("{name}.scr"));
-        v1::RegisterProtocolRequest { sources: vec![v1::Source { path, text }], main, ..Default::default() }
-    }
-
     #[tokio::test]
     async fn a_restored_cluster_starts_with_the_saved_state() {
         let place = tempfile::tempdir().expect("a folder");
         let (file, folder) = (place.path().join("saved"), place.path().join("node"));
-        let command = request::register_protocol(&protocol("Before"), || true).expect("a protocol");
+        let access = Access::unlimited(Permission::Read);
+        let command =
+            Command::CreateToken { token: TokenName("before".to_owned()), digest: TokenDigest([7; 32]), access };
         let mut state = StateMachine::default();
         state.apply(41, &Entry { time: EntryTime(5), proposer: NodeId(1), request: None, command, lookups: None });
         state.note_nodes([1, 2, 3].map(NodeId));
@@ -422,11 +419,9 @@ mod tests {
         let config = NodeConfig::new(id, "test", &folder, BTreeMap::from([(id, endpoint.clone())]));
         let node = crate::start(config, listener).await.expect("it starts");
         let client = Client::connect([&endpoint]).expect("an endpoint").with_timeout(Duration::from_secs(60));
-        client.register_protocol(protocol("After")).await.expect("it leads");
-        let mut names: Vec<String> =
-            client.list_protocols(false).await.expect("a list").into_iter().map(|protocol| protocol.name).collect();
-        names.sort();
-        assert_eq!(names, ["After", "Before"]);
+        assert_eq!(client.list_tokens().await.expect("a list")[0].name, "before");
+        let revoke = v1::RevokeTokenRequest { name: "before".to_owned(), ..Default::default() };
+        client.revoke_token(revoke).await.expect("it accepts writes");
         let status = client.get_status(v1::GetStatusRequest::default()).await.expect("a status");
         assert!(status.last_log_index > INDEX_GAP + 41, "{status:?}");
         node.shutdown().await;

@@ -1,7 +1,8 @@
-//! Clusters, networks, disks and agents for the other tests.
+//! Clusters, networks, disks, agents and sessions for the other tests.
 
 pub(crate) mod cuts;
 pub(crate) mod disks;
 pub(crate) mod harness;
 pub(crate) mod schema;
+pub(crate) mod sessions;
 pub(crate) mod stand_in;

@@ -6,11 +6,11 @@ use rekindle_node::{FailureCause, NodeConfig, NodeId, Refusal};
 use rekindle_proto::v1;
 use rekindle_proto::v1::identity_client::IdentityClient;
 use rekindle_proto::v1::raft_client::RaftClient;
-use rekindle_rpc::Client;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::support::disks::Disks;
-use crate::support::harness::{Cluster, ping, wait_until};
+use crate::support::harness::{Cluster, wait_until};
+use crate::support::sessions::{ids, write};
 
 async fn channel(cluster: &Cluster, id: u64) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{}", cluster.endpoint(id))).expect("an endpoint");
@@ -20,10 +20,6 @@ async fn channel(cluster: &Cluster, id: u64) -> Channel {
 async fn introduction(cluster: &Cluster, id: u64) -> v1::Introduction {
     let mut node = IdentityClient::new(channel(cluster, id).await);
     wait_until("an introduction", async || node.introduce(v1::IntroduceRequest {}).await.ok()).await.into_inner()
-}
-
-async fn names(client: &Client) -> BTreeSet<String> {
-    client.list_protocols(false).await.expect("a list").into_iter().map(|protocol| protocol.name).collect()
 }
 
 /// Checks that each start fails with an error that suggests a remedy, and stores nothing.
@@ -55,12 +51,12 @@ async fn caught_up(cluster: &Cluster, ids: &[u64]) {
 async fn a_node_that_lost_its_disk_takes_no_part_in_consensus() {
     let mut cluster = Cluster::start(3, |config| config);
     let client = cluster.client();
-    client.register_protocol(ping("First")).await.expect("registered");
+    write(&client, "First").await.expect("written");
     caught_up(&cluster, &[1, 2, 3]).await;
     let lead = cluster.leader().await;
     let (down, wiped) = (lead % 3 + 1, (lead + 1) % 3 + 1);
     cluster.kill(down);
-    client.register_protocol(ping("Second")).await.expect("registered by two of three");
+    write(&client, "Second").await.expect("written by two of three");
     cluster.kill(lead);
     cluster.kill(wiped);
     cluster.wipe(wiped);
@@ -68,7 +64,7 @@ async fn a_node_that_lost_its_disk_takes_no_part_in_consensus() {
     is_refused(&mut cluster, wiped).await;
     assert!(introduction(&cluster, down).await.history);
     cluster.restart(lead);
-    assert_eq!(names(&client).await, BTreeSet::from(["First".to_owned(), "Second".to_owned()]));
+    assert_eq!(ids(&client).await, BTreeSet::from(["First".to_owned(), "Second".to_owned()]));
     is_refused(&mut cluster, wiped).await;
 }
 
@@ -78,11 +74,11 @@ async fn a_data_directory_restored_from_a_copy_is_detected() {
     let mounts = disks.clone();
     let mut cluster = Cluster::start_in(3, |config| config, move |id, _| mounts.mount(id));
     let client = cluster.client();
-    client.register_protocol(ping("First")).await.expect("registered");
+    write(&client, "First").await.expect("written");
     caught_up(&cluster, &[1, 2, 3]).await;
     let old = cluster.leader().await % 3 + 1;
     let copy = disks.copy(old);
-    client.register_protocol(ping("Second")).await.expect("registered");
+    write(&client, "Second").await.expect("written");
     caught_up(&cluster, &[1, 2, 3]).await;
     cluster.kill(old);
     disks.put_back(old, copy);
@@ -94,7 +90,7 @@ async fn a_data_directory_restored_from_a_copy_is_detected() {
 #[tokio::test]
 async fn two_nodes_that_lost_their_disks_do_not_bootstrap_a_new_cluster() {
     let mut cluster = Cluster::start(3, |config| config);
-    cluster.client().register_protocol(ping("Only")).await.expect("registered");
+    write(&cluster.client(), "Only").await.expect("written");
     for id in [1, 2] {
         cluster.kill(id);
         cluster.wipe(id);
@@ -119,12 +115,12 @@ async fn two_nodes_that_lost_their_disks_do_not_bootstrap_a_new_cluster() {
 async fn a_leader_that_lost_its_disk_cannot_rejoin() {
     let mut cluster = Cluster::start(3, |config| config);
     let client = cluster.client();
-    client.register_protocol(ping("First")).await.expect("registered");
+    write(&client, "First").await.expect("written");
     let lead = cluster.leader().await;
     cluster.kill(lead);
     cluster.wipe(lead);
     is_refused(&mut cluster, lead).await;
-    client.register_protocol(ping("Second")).await.expect("the others go on");
+    write(&client, "Second").await.expect("the others go on");
 }
 
 #[tokio::test]
@@ -143,7 +139,7 @@ async fn a_cluster_bootstraps_once_all_its_nodes_are_up() {
     cluster.kill(1);
     cluster.restart(1);
     cluster.restart(3);
-    cluster.client().register_protocol(ping("First")).await.expect("registered");
+    write(&cluster.client(), "First").await.expect("written");
     let mut identities = BTreeSet::new();
     for id in [1, 2, 3] {
         identities.insert(introduction(&cluster, id).await.identity);
@@ -181,7 +177,7 @@ async fn bootstrapping_a_different_cluster_is_refused() {
 #[tokio::test]
 async fn a_changed_peer_list_is_rejected_with_the_differences() {
     let mut cluster = Cluster::start(3, |config| config);
-    cluster.client().register_protocol(ping("Only")).await.expect("registered");
+    write(&cluster.client(), "Only").await.expect("written");
     caught_up(&cluster, &[1, 2, 3]).await;
     cluster.kill(3);
     let folder = cluster.nodes[&3].folder.path().to_owned();

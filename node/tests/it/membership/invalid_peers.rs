@@ -19,7 +19,8 @@ use tokio::net::TcpStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::support::harness::{Cluster, ping, wait_until};
+use crate::support::harness::{Cluster, wait_until};
+use crate::support::sessions::{has_applied, write};
 
 const MESSAGE: Format = Format::wire("message of a node", 1);
 const HEADER: Format = Format::wire("snapshot's header", 2);
@@ -75,26 +76,22 @@ async fn status(cluster: &Cluster, id: u64) -> v1::Status {
 /// A cluster of three that has stored something.
 async fn used() -> Cluster {
     let cluster = Cluster::start(3, |config| config);
-    cluster.client().register_protocol(ping("Before")).await.expect("registered");
+    write(&cluster.client(), "Before").await.expect("written");
     for id in 1..=3 {
-        has_protocols(&cluster, id, 1).await;
+        applies(&cluster, id, &["Before"]).await;
     }
     cluster
 }
 
-/// Waits until a node has applied `count` registrations.
-async fn has_protocols(cluster: &Cluster, id: u64, count: usize) {
+/// Waits until a node has applied the starts of these sessions.
+async fn applies(cluster: &Cluster, id: u64, sessions: &[&str]) {
     let client = cluster.client_of(id);
-    wait_until("a node to have every protocol", async || {
-        let protocols = client.list_protocols(true).await.ok()?;
-        (protocols.len() == count).then_some(())
-    })
-    .await;
+    wait_until("a node to have every session", async || has_applied(&client, sessions).await.then_some(())).await;
 }
 
 /// Checks that the cluster works and has no forged term, including after all nodes are restarted.
 async fn goes_on(cluster: &mut Cluster) {
-    cluster.client().register_protocol(ping("After")).await.expect("registered");
+    write(&cluster.client(), "After").await.expect("written");
     for id in 1..=3 {
         assert!(status(cluster, id).await.term < 1_000, "the term of node {id} is a forged one");
         cluster.kill(id);
@@ -102,9 +99,9 @@ async fn goes_on(cluster: &mut Cluster) {
     for id in 1..=3 {
         cluster.restart(id);
     }
-    cluster.client().register_protocol(ping("Again")).await.expect("registered");
+    write(&cluster.client(), "Again").await.expect("written");
     for id in 1..=3 {
-        has_protocols(cluster, id, 3).await;
+        applies(cluster, id, &["Before", "After", "Again"]).await;
     }
 }
 
@@ -166,7 +163,7 @@ async fn nodes_and_agents_have_to_know_the_secret() {
     let (secret, other) = (ClusterSecret::generate(), ClusterSecret::generate());
     let own = secret.clone();
     let mut cluster = Cluster::start(3, move |config| NodeConfig { secret: Some(own.clone()), ..config });
-    cluster.client().register_protocol(ping("Before")).await.expect("nodes that know it are a cluster");
+    write(&cluster.client(), "Before").await.expect("nodes that know it are a cluster");
     let (term, leader) = (status(&cluster, 1).await.term, cluster.leader().await);
     for credential in [Credential::new(None), Credential::new(Some(&other))] {
         for id in 1..=3 {
@@ -192,7 +189,7 @@ async fn nodes_and_agents_have_to_know_the_secret() {
 #[tokio::test]
 async fn a_forged_term_just_within_the_limit_strands_no_node() {
     let cluster = used().await;
-    for (count, name) in [(2, "After"), (3, "Again")] {
+    for name in ["After", "Again"] {
         let leader = cluster.leader().await;
         let term = status(&cluster, leader).await.term + (1 << 32);
         let follower = leader % 3 + 1;
@@ -201,9 +198,9 @@ async fn a_forged_term_just_within_the_limit_strands_no_node() {
         let answers = peer(&cluster, follower).await.append_entries(to(follower, stream::iter([forged]))).await;
         let end = ending(answers.expect("a stream").into_inner()).await;
         assert!(end.is_none(), "nothing tells it from the word of a leader");
-        cluster.client().register_protocol(ping(name)).await.expect("registered");
+        write(&cluster.client(), name).await.expect("written");
         for id in 1..=3 {
-            has_protocols(&cluster, id, count).await;
+            applies(&cluster, id, &["Before", name]).await;
         }
     }
 }
@@ -221,7 +218,7 @@ async fn unauthenticated_connections_do_not_crowd_out_nodes_and_clients() {
         let connections = ConnectionLimits { connections: places, ..ConnectionLimits::default() };
         NodeConfig { secret: Some(secret.clone()), connections, ..config }
     });
-    cluster.client().register_protocol(ping("Before")).await.expect("registered");
+    write(&cluster.client(), "Before").await.expect("written");
     let mut strangers = Vec::new();
     for id in 1..=3 {
         for beginning in [announcement(), b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec()] {

@@ -9,7 +9,8 @@ use rekindle_rpc::{Client, ClientError, find_leader};
 use tonic::Code;
 
 use crate::services::cluster::same_digest;
-use crate::support::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
+use crate::support::harness::{Cluster, TEST_TIMEOUT, wait_until};
+use crate::support::sessions::write;
 use crate::support::stand_in::{Agent, west};
 
 async fn status(client: &Client) -> v1::Status {
@@ -71,7 +72,7 @@ async fn the_level_rises_when_all_support_it_and_never_falls() {
         NodeConfig { highest_level, ..config }
     });
     let client = cluster.client();
-    client.register_protocol(ping("Before")).await.expect("registered");
+    write(&client, "Before").await.expect("written");
     let (agent, _) = Agent::attach(&cluster, 1).await;
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     // An older release with the same data directory as the previous agent.

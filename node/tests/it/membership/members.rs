@@ -15,7 +15,8 @@ use rekindle_rpc::{Client, ClientError};
 use rekindle_testkit::reserve_address;
 
 use crate::network::partition::{cuttable, cuttable_with};
-use crate::support::harness::{Cluster, ping, wait_until};
+use crate::support::harness::{Cluster, wait_until};
+use crate::support::sessions::{control, has_applied, ids, write};
 
 /// Promotes learners to voters quickly.
 fn quick(config: NodeConfig) -> NodeConfig {
@@ -55,7 +56,7 @@ fn reason(error: ClientError) -> (String, String) {
     }
 }
 
-/// Registers protocols until told to stop.
+/// Starts and deletes sessions until told to stop.
 struct Load {
     over: Arc<AtomicBool>,
     written: Arc<AtomicU64>,
@@ -68,12 +69,10 @@ impl Load {
         let (until, count) = (Arc::clone(&over), Arc::clone(&written));
         let task = tokio::spawn(async move {
             while !until.load(Ordering::Relaxed) {
-                let number = count.load(Ordering::Relaxed);
-                let protocol = client.register_protocol(ping(&format!("Load{number}"))).await.expect("registered");
-                client
-                    .delete_protocol(v1::DeleteProtocolRequest { protocol_id: protocol, ..Default::default() })
-                    .await
-                    .expect("deleted");
+                let id = format!("Load{}", count.load(Ordering::Relaxed));
+                write(&client, &id).await.expect("started");
+                control(&client, &id, v1::AppAction::Terminate).await;
+                control(&client, &id, v1::AppAction::Delete).await;
                 count.fetch_add(1, Ordering::Relaxed);
             }
         });
@@ -91,7 +90,7 @@ impl Load {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_becomes_three_and_five_under_load() {
     let mut cluster = Cluster::start(1, quick);
-    cluster.client().register_protocol(ping("Kept")).await.expect("registered");
+    write(&cluster.client(), "Kept").await.expect("written");
     let load = Load::start(cluster.client());
     assert_eq!([cluster.join(), cluster.join()], [2, 3]);
     all_vote(&cluster, &[1, 2, 3]).await;
@@ -103,18 +102,18 @@ async fn one_node_becomes_three_and_five_under_load() {
         cluster.kill(id);
     }
     let client = cluster.client();
-    client.register_protocol(ping("Without")).await.expect("registered by three of five");
+    write(&client, "Without").await.expect("written by three of five");
     // Restart the first node with its original single-node configuration.
     cluster.restart(1);
     catches_up(&cluster, 1).await;
-    assert_eq!(cluster.client_of(1).list_protocols(true).await.expect("a list").len(), 2);
+    assert!(has_applied(&cluster.client_of(1), &["Kept", "Without"]).await);
 }
 
 #[tokio::test]
 async fn a_removed_node_learns_of_its_removal_and_is_no_longer_contacted() {
     let (mut cluster, cuts) = cuttable(3);
     let client = cluster.client();
-    client.register_protocol(ping("Kept")).await.expect("registered");
+    write(&client, "Kept").await.expect("written");
     let removed = cluster.follower().await;
     client.remove_node(removed).await.expect("removed");
     client.remove_node(removed).await.expect("nothing is left to do");
@@ -131,7 +130,7 @@ async fn a_removed_node_learns_of_its_removal_and_is_no_longer_contacted() {
     // Cause writes, heartbeats and an election, each of which contacts every member.
     client.transfer_leader(None).await.expect("another leader");
     for number in 0..20 {
-        client.register_protocol(ping(&format!("After{number}"))).await.expect("registered");
+        write(&client, &format!("After{number}")).await.expect("written");
     }
     assert_eq!(tries(), before, "nobody calls it any more");
     // After a restart it learns of its removal again, and its data directory cannot be reused.
@@ -143,7 +142,7 @@ async fn a_removed_node_learns_of_its_removal_and_is_no_longer_contacted() {
 async fn a_node_that_lost_its_disk_is_replaced_under_a_new_id() {
     let mut cluster = Cluster::start(3, quick);
     let client = cluster.client();
-    client.register_protocol(ping("Kept")).await.expect("registered");
+    write(&client, "Kept").await.expect("written");
     let lost = cluster.follower().await;
     let endpoint = cluster.endpoint(lost);
     let (code, message) = reason(client.replace_node(lost, &endpoint).await.expect_err("it runs"));
@@ -167,9 +166,9 @@ async fn a_node_that_lost_its_disk_is_replaced_under_a_new_id() {
     let leader = cluster.leader().await;
     ids.retain(|id| *id != 4 && *id != leader);
     cluster.kill(ids[0]);
-    client.register_protocol(ping("After")).await.expect("registered");
+    write(&client, "After").await.expect("written");
     catches_up(&cluster, 4).await;
-    assert_eq!(cluster.client_of(4).list_protocols(true).await.expect("a list").len(), 2);
+    assert!(has_applied(&cluster.client_of(4), &["Kept", "After"]).await);
 }
 
 /// Waits until a node's log holds a membership, committed or not, that satisfies `condition`.
@@ -189,7 +188,7 @@ async fn a_node_that_answers_heartbeats_counts_for_the_quorum_although_a_probe_i
     let lost = cluster.follower().await;
     cluster.kill(lost);
     // This commit opens the connection that carries the heartbeats. Each probe needs a new one.
-    client.register_protocol(ping("Kept")).await.expect("registered");
+    write(&client, "Kept").await.expect("written");
     let (leader, healthy) = (cluster.leader().await, cluster.follower().await);
     cuts.drop_attempts(Some((leader, healthy)));
     let replace = async { client.replace_node(lost, &cluster.endpoint(lost)).await.expect("replaced") };
@@ -232,7 +231,7 @@ async fn a_removal_can_be_retried_before_it_is_committed() {
 async fn a_node_moves_and_the_others_find_it() {
     let mut cluster = Cluster::start(3, quick);
     let client = cluster.client();
-    client.register_protocol(ping("Before")).await.expect("registered");
+    write(&client, "Before").await.expect("written");
     let moved = cluster.follower().await;
     let before = cluster.endpoint(moved);
     cluster.kill(moved);
@@ -247,7 +246,7 @@ async fn a_node_moves_and_the_others_find_it() {
     let leader = cluster.leader().await;
     let other = (1..=3).find(|id| *id != moved && *id != leader).expect("a third");
     cluster.kill(other);
-    client.register_protocol(ping("After")).await.expect("registered");
+    write(&client, "After").await.expect("written");
     catches_up(&cluster, moved).await;
 }
 
@@ -256,7 +255,7 @@ async fn a_node_moves_and_the_others_find_it() {
 async fn a_returning_node_follows_a_leader_that_it_does_not_know() {
     let mut cluster = Cluster::start(3, quick);
     let client = cluster.client();
-    client.register_protocol(ping("Before")).await.expect("registered");
+    write(&client, "Before").await.expect("written");
     let away = cluster.follower().await;
     cluster.kill(away);
     let new = cluster.join();
@@ -266,7 +265,7 @@ async fn a_returning_node_follows_a_leader_that_it_does_not_know() {
     })
     .await;
     assert_eq!(client.transfer_leader(Some(new)).await.expect("the new node leads"), new);
-    client.register_protocol(ping("After")).await.expect("registered");
+    write(&client, "After").await.expect("written");
     cluster.restart(away);
     catches_up(&cluster, away).await;
 }
@@ -275,7 +274,7 @@ async fn a_returning_node_follows_a_leader_that_it_does_not_know() {
 async fn invalid_membership_changes_are_rejected_with_a_reason() {
     let mut cluster = Cluster::start(3, quick);
     let client = cluster.client();
-    client.register_protocol(ping("Kept")).await.expect("registered");
+    write(&client, "Kept").await.expect("written");
     let leader = cluster.leader().await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     let taken = cluster.endpoint(leader);
@@ -309,7 +308,7 @@ async fn invalid_membership_changes_are_rejected_with_a_reason() {
 async fn the_leader_can_be_removed_down_to_the_last_node() {
     let mut cluster = Cluster::start(3, quick);
     let client = cluster.client();
-    client.register_protocol(ping("Kept")).await.expect("registered");
+    write(&client, "Kept").await.expect("written");
     for _ in 0..2 {
         let leader = cluster.leader().await;
         client.remove_node(leader).await.expect("the next leader removes it");
@@ -322,13 +321,13 @@ async fn the_leader_can_be_removed_down_to_the_last_node() {
         (code.as_str(), message),
         ("MAJORITY", format!("node {last} is the only voter, so it cannot be removed"))
     );
-    assert_eq!(client.list_protocols(false).await.expect("a list").len(), 1);
+    assert_eq!(ids(&client).await.len(), 1);
 }
 
 #[tokio::test]
 async fn a_leader_hands_over_before_it_shuts_down() {
     let mut cluster = Cluster::start(3, |config| config);
-    cluster.client().register_protocol(ping("Kept")).await.expect("registered");
+    write(&cluster.client(), "Kept").await.expect("written");
     let leader = cluster.leader().await;
     cluster.shutdown(leader);
     // Without a handover, the others would still name the old leader for at least half a second.
@@ -343,7 +342,7 @@ async fn membership_changes_require_the_secret() {
     let secret = ClusterSecret::generate();
     let cluster = Cluster::start(1, move |config| NodeConfig { secret: Some(secret.clone()), ..config });
     let client = cluster.client();
-    client.register_protocol(ping("Kept")).await.expect("registered");
+    write(&client, "Kept").await.expect("written");
     for stranger in [None, Some(&ClusterSecret::generate())].map(|secret| client.clone().with_secret(secret)) {
         let refused = [
             stranger.add_node("127.0.0.1:1").await.map(drop),

@@ -6,7 +6,8 @@ use rekindle_node::{NodeConfig, Timings};
 use rekindle_proto::v1;
 use tokio::time::{Instant, sleep};
 
-use crate::support::harness::{Cluster, ping};
+use crate::support::harness::Cluster;
+use crate::support::sessions::write;
 
 /// Long enough for a loaded machine. The test blocks the node for longer still.
 const TIMINGS: Timings = Timings {
@@ -27,7 +28,7 @@ async fn term(cluster: &Cluster, id: u64) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_stays_leader_while_clients_occupy_all_its_threads() {
     let cluster = Cluster::start(3, |config| NodeConfig { timings: TIMINGS, ..config });
-    cluster.client().register_protocol(ping("Before")).await.expect("registered");
+    write(&cluster.client(), "Before").await.expect("written");
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let before = term(&cluster, follower).await;
     let busy = cluster.occupy(leader);
@@ -38,5 +39,5 @@ async fn a_leader_stays_leader_while_clients_occupy_all_its_threads() {
         sleep(TIMINGS.heartbeat).await;
     }
     drop(busy);
-    cluster.client_of(leader).register_protocol(ping("After")).await.expect("it leads still");
+    write(&cluster.client_of(leader), "After").await.expect("it leads still");
 }

@@ -12,7 +12,8 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use crate::support::harness::{TEST_TIMEOUT, ping, session};
+use crate::support::harness::TEST_TIMEOUT;
+use crate::support::sessions::{ids, write};
 
 const ONE_WAY_DELAY: Duration = Duration::from_millis(100);
 
@@ -80,10 +81,9 @@ async fn a_round_trip_may_be_longer_than_a_heartbeat() {
         ..Timings::default()
     };
     let (nodes, client) = start(timings).await;
-    let protocol = client.register_protocol(ping("Far")).await.expect("registered");
-    client.start_session(session("s", &protocol)).await.expect("started");
+    write(&client, "s").await.expect("started");
     // A read is confirmed by empty heartbeats.
-    assert_eq!(client.list_sessions(false).await.expect("a list").len(), 1);
+    assert_eq!(ids(&client).await.len(), 1);
     for (node, _folder) in nodes {
         node.shutdown().await;
     }

@@ -5,17 +5,16 @@
 use std::time::{Duration, Instant};
 
 use rekindle_node::{NodeConfig, NodeId, Timings};
-use rekindle_proto::{payload, v1};
-use rekindle_protocol::history::History;
-use rekindle_protocol::image::RoleId;
-use rekindle_rpc::{Client, new_request_id};
-use rekindle_statemachine::command::{AgentReport, Command};
-use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
+use rekindle_proto::v1::app_answer::Outcome;
+use rekindle_proto::v1::applications_client::ApplicationsClient;
+use rekindle_rpc::Client;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::services::cluster::starts;
 use crate::support::cuts::Cuts;
-use crate::support::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
+use crate::support::harness::{Cluster, TEST_TIMEOUT, wait_until};
+use crate::support::sessions::{session, write};
 use crate::support::stand_in::Agent;
 
 /// A cluster whose links can be cut.
@@ -47,20 +46,20 @@ pub(crate) async fn term(cluster: &Cluster, id: u64) -> u64 {
 #[tokio::test]
 async fn a_connected_majority_elects_a_leader() {
     let (cluster, cuts) = cuttable(5);
-    cluster.client().register_protocol(ping("Before")).await.expect("registered");
+    write(&cluster.client(), "Before").await.expect("written");
     let old = cluster.leader().await;
     let others: Vec<u64> = (1..=5).filter(|id| *id != old).collect();
     let [bridge, left, right, _alone] = others[..] else { panic!("five nodes") };
     cuts.leave(&[(old, bridge), (bridge, left), (bridge, right), (left, right)]);
     let client = client(&cluster, &[bridge, left, right]);
-    client.register_protocol(ping("Across")).await.expect("registered by the majority");
+    write(&client, "Across").await.expect("written by the majority");
 }
 
 /// The successor needs the vote of the leader, which grants it despite its own lease.
 #[tokio::test]
 async fn a_transfer_within_a_bare_majority_takes_one_term() {
     let (cluster, cuts) = cuttable(3);
-    cluster.client().register_protocol(ping("Before")).await.expect("registered");
+    write(&cluster.client(), "Before").await.expect("written");
     let first = cluster.leader().await;
     let second = first % 3 + 1;
     cuts.leave(&[(first, second)]);
@@ -83,7 +82,7 @@ async fn a_star_topology_changes_neither_leader_nor_term() {
     for leader_is_hub in [true, false] {
         let (cluster, cuts) = cuttable(3);
         let client = cluster.client();
-        client.register_protocol(ping("Before")).await.expect("registered");
+        write(&client, "Before").await.expect("written");
         let leader = cluster.leader().await;
         let before = term(&cluster, leader).await;
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
@@ -94,11 +93,11 @@ async fn a_star_topology_changes_neither_leader_nor_term() {
         let (cut_at, mut written) = (Instant::now(), 0);
         wait_until("the leaf to have tried", async || {
             if written < 20 {
-                client.register_protocol(ping(&format!("During{written}"))).await.expect("registered");
+                write(&client, &format!("During{written}")).await.expect("written");
                 written += 1;
                 return None;
             }
-            client.list_protocols(false).await.expect("a leader that a majority hears");
+            client.list_apps().await.expect("a leader that a majority hears");
             let had_time = cut_at.elapsed() >= 10 * Timings::default().election_max;
             (had_time && (leader_is_hub || cuts.vain_tries(leaf, far) >= 5)).then_some(())
         })
@@ -112,7 +111,7 @@ async fn a_star_topology_changes_neither_leader_nor_term() {
 async fn a_leader_votes_for_the_node_that_it_hands_over_to() {
     let mut cluster = Cluster::start(3, |config| config);
     let client = cluster.client();
-    client.register_protocol(ping("Before")).await.expect("registered");
+    write(&client, "Before").await.expect("written");
     cluster.kill(cluster.follower().await);
     // Without that vote the first election always fails; with it, only if the machine stalls.
     wait_until("a hand-over in one election", async || {
@@ -148,7 +147,7 @@ async fn let_the_first_lead(cluster: &Cluster, cuts: &Cuts) {
     cuts.leave(&ALL_LINKS);
     let handed_over = async || cluster.client().transfer_leader(Some(1)).await.ok().filter(|leader| *leader == 1);
     wait_until("node 1 to lead", handed_over).await;
-    cluster.client().register_protocol(ping("Before")).await.expect("registered");
+    write(&cluster.client(), "Before").await.expect("written");
 }
 
 /// Waits until node 1 has been isolated for longer than its lease, and returns for how long. `None` if it stepped down.
@@ -166,23 +165,12 @@ async fn alone(cluster: &Cluster) -> Option<Duration> {
 #[tokio::test]
 async fn an_isolated_leader_keeps_its_agents_for_another_lease() {
     let (cluster, cuts) = waiting_for_the_first();
-    let unknown = Command::Report(AgentReport::FinishRole {
-        session: SessionId("s".into()),
-        generation: Generation(1),
-        role: RoleId(0),
-        incarnation: Incarnation(1),
-        history: History::default(),
-        fault: None,
-    });
-    let command = payload::encode_command(&unknown);
-    let kind = Some(v1::agent_message::Kind::Command(v1::AgentCommand { request_id: vec![5; 16], command }));
     // Retry if a machine stall ended the stream or the lease before the partition.
     wait_until("an agent that is kept", async || {
         let_the_first_lead(&cluster, &cuts).await;
         let (mut agent, _) = Agent::attach(&cluster, 1).await;
         cuts.leave(&[]);
         alone(&cluster).await?;
-        agent.say.send(v1::AgentMessage { kind: kind.clone() }).await.ok()?;
         agent.hear().await.err()?;
         (alone(&cluster).await? > LEASE * 7 / 4).then_some(())
     })
@@ -196,14 +184,16 @@ async fn requests_to_an_isolated_leader_complete_when_its_majority_returns() {
     wait_until("a request that is not refused", async || {
         let_the_first_lead(&cluster, &cuts).await;
         let (ask, asked) = mpsc::channel(1);
-        let mut replies = cluster.client_of(1).execute(ReceiverStream::new(asked)).await.ok()?;
+        let mut node = ApplicationsClient::new(cluster.client_of(1).find_leader().await.ok()?.channel);
+        let mut replies = node.batch(ReceiverStream::new(asked)).await.ok()?.into_inner();
+        // The first reply confirms that the stream is open.
+        replies.message().await.ok()??;
         cuts.leave(&[]);
         alone(&cluster).await?;
-        let command = Some(v1::command_request::Command::RegisterProtocol(ping("Meanwhile")));
-        ask.send(v1::CommandRequest { request_id: new_request_id().0.to_vec(), command }).await.expect("it stands");
+        ask.send(starts([session("Meanwhile")])).await.ok()?;
         cuts.leave(&ALL_LINKS);
-        let outcome = replies.message().await.ok()??.outcome?;
-        (!matches!(outcome, v1::command_reply::Outcome::Refusal(_))).then_some(())
+        let outcome = replies.message().await.ok()??.answers.pop()?.outcome?;
+        matches!(outcome, Outcome::Start(_)).then_some(())
     })
     .await;
 }

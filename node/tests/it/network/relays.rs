@@ -12,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use rekindle_net::relaying::disable_relay;
 use rekindle_node::{Connector, Environment, NodeConfig, NodeId};
 use rekindle_proto::v1;
+use rekindle_proto::v1::applications_client::ApplicationsClient;
 use rekindle_proto::v1::cluster_client::ClusterClient;
 use rekindle_rpc::{Client, ClientError};
 use tokio::net::TcpStream;
@@ -20,7 +21,8 @@ use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request};
 
-use crate::support::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
+use crate::support::harness::{Cluster, TEST_TIMEOUT, wait_until};
+use crate::support::sessions::{ids, ping, write};
 use crate::support::stand_in::{Agent, west};
 
 /// A node's advertised address. Nothing listens there.
@@ -95,18 +97,14 @@ async fn a_client_that_cannot_reach_the_leader_is_served_through_another_node() 
     let cluster = hidden();
     let follower = follower(&cluster).await;
     let client = Client::connect([cluster.endpoint(follower)]).expect("an endpoint").with_timeout(TEST_TIMEOUT);
-    let protocol = client.register_protocol(ping("Relayed")).await.expect("registered");
-    assert_eq!(client.list_protocols(false).await.expect("a list").len(), 1);
+    write(&client, "Relayed").await.expect("written");
+    assert_eq!(ids(&client).await.len(), 1);
     // The leader's rejections are relayed unchanged.
-    let error = client.get_session("nobody", false).await.expect_err("no such session");
+    let error = client.get_app_session("nobody").await.expect_err("no such session");
     assert!(
         matches!(&error, ClientError::Refused { code: Code::NotFound, reason, .. } if reason == "UNKNOWN_SESSION"),
         "{error}"
     );
-    client
-        .delete_protocol(v1::DeleteProtocolRequest { protocol_id: protocol, ..Default::default() })
-        .await
-        .expect("deleted");
 }
 
 #[tokio::test]
@@ -115,14 +113,14 @@ async fn a_call_is_relayed_once_and_only_if_allowed() {
     // The first election may not be the last.
     let (follower, mut node) = wait_until("a relayed call of a client that knows nothing", async || {
         let follower = follower(&cluster).await;
-        let mut node = ClusterClient::new(channel(&cluster, follower).await);
-        let request = v1::RegisterProtocolRequest { request_id: vec![1; 16], ..ping("Simple") };
-        node.register_protocol(request).await.ok().map(|_| (follower, node))
+        let node = ClusterClient::new(channel(&cluster, follower).await);
+        let mut apps = ApplicationsClient::new(channel(&cluster, follower).await);
+        apps.deploy(ping()).await.ok().map(|_| (follower, node))
     })
     .await;
-    let mut itself = Request::new(v1::ListProtocolsRequest { stale: false });
+    let mut itself = Request::new(v1::ListSessionsRequest::default());
     disable_relay(&mut itself);
-    let refused = node.list_protocols(itself).await.expect_err("it does not lead");
+    let refused = node.list_sessions(itself).await.expect_err("it does not lead");
     assert_eq!(refused.code(), Code::Unavailable);
     assert!(refused.message().contains("does not lead"), "{refused}");
     let status = node.get_status(v1::GetStatusRequest { stale: true, digest: false }).await.expect("its own answer");

@@ -17,11 +17,13 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::harness::{Cluster, ping, session, wait_until};
+use crate::support::harness::{Cluster, wait_until};
 use crate::support::schema::Schema;
+use crate::support::sessions::{has_applied, session, write};
 use crate::support::stand_in::Agent;
 
 const MESSAGE: Format = Format::wire("message of a node", 1);
+const START: &str = "Applications/Start";
 const ROUNDS: usize = 12;
 /// Short, because an RPC that mistakes garbage for the start of a request may wait for the rest.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -81,7 +83,11 @@ fn forged(random: &mut SmallRng) -> Bytes {
             .into(),
         _ => {
             let mut hello = prost::Message::encode_to_vec(&v1::AgentMessage {
-                kind: Some(v1::agent_message::Kind::Command(v1::AgentCommand { request_id: noise, command: inner })),
+                kind: Some(v1::agent_message::Kind::Hello(v1::Hello {
+                    token: noise,
+                    cluster: inner,
+                    ..<_>::default()
+                })),
             });
             hello.truncate(random.random_range(0..=hello.len()));
             hello.into()
@@ -112,7 +118,7 @@ async fn garbage_at_every_call_changes_nothing() {
     let mut random = SmallRng::seed_from_u64(seed);
     let mut cluster = Cluster::start(3, |config| config);
     let client = cluster.client();
-    client.register_protocol(ping("Before")).await.expect("registered");
+    write(&client, "Before").await.expect("written");
     let mut channels = BTreeMap::new();
     for id in 1..=3 {
         let endpoint = Endpoint::from_shared(format!("http://{}", cluster.endpoint(id))).expect("an endpoint");
@@ -133,7 +139,7 @@ async fn garbage_at_every_call_changes_nothing() {
         // The node may close it while it is being written.
         let _ = raw.write_all(&noise);
     }
-    client.register_protocol(ping("After")).await.expect("the cluster goes on");
+    write(&client, "After").await.expect("the cluster goes on");
     for id in 1..=3 {
         let client = cluster.client_of(id);
         let status = client.get_status(v1::GetStatusRequest { stale: true, digest: false }).await.expect("a status");
@@ -145,11 +151,8 @@ async fn garbage_at_every_call_changes_nothing() {
     }
     for id in 1..=3 {
         let client = cluster.client_of(id);
-        wait_until("every node to have everything", async || {
-            let protocols = client.list_protocols(true).await.ok()?;
-            (protocols.len() == 2).then_some(())
-        })
-        .await;
+        let has_all = async || has_applied(&client, &["Before", "After"]).await.then_some(());
+        wait_until("every node to have everything", has_all).await;
     }
 }
 
@@ -164,19 +167,19 @@ async fn no_request_of_a_client_breaks_a_node() {
     let mut cluster = Cluster::start(1, |config| config);
     let client = cluster.client();
     let channel = client.find_leader().await.expect("a leader").channel;
-    let calls = schema.calls().into_iter().filter(|(name, _)| name.starts_with("Cluster/"));
+    let calls = schema.calls().into_iter().filter(|(name, _)| name.starts_with("Cluster/") || name == START);
     // Skip RPCs that make the node connect to an arbitrary address.
     let calls: Vec<_> = calls.filter(|(_, input)| !schema.has_field(input, "endpoint")).collect();
     tokio::spawn(Agent::attach(&cluster, 1).await.0.stand_by());
     for round in 0..setting("ROUNDS").unwrap_or(60) {
-        let (protocol, name) = (client.register_protocol(ping("Ping")).await.expect("registered"), format!("s{round}"));
-        let words =
-            [("session", name.as_str()), ("protocol_id", &protocol), ("role", "A"), ("to", "B"), ("label", "ping")];
+        let name = format!("s{round}");
+        write(&client, &name).await.expect("started");
+        let words = [("session", name.as_str()), ("app", "ping"), ("role", "A"), ("agent", "west")];
         for (called, input) in &calls {
             let mut message = schema.message(input, &words, &mut random);
-            if called.ends_with("/StartSession") {
+            if called == START {
                 // Later fields override earlier ones, so this yields a valid request with some fields changed.
-                message.splice(..0, prost::Message::encode_to_vec(&session(&name, &protocol)));
+                message.splice(..0, prost::Message::encode_to_vec(&session(&format!("{name}-changed"))));
             }
             let mut grpc = Grpc::new(channel.clone());
             grpc.ready().await.expect("the node is there");
@@ -186,12 +189,9 @@ async fn no_request_of_a_client_breaks_a_node() {
             if let Ok(Err(status)) = timeout(RESPONSE_TIMEOUT / 10, answer).await {
                 assert!(!status.details().is_empty(), "{called}, round {round}: no refusal of ours: {status}");
             }
-            if called.ends_with("/StartSession") {
-                drop(client.start_session(session(&name, &protocol)).await);
-            }
         }
     }
     cluster.kill(1);
     cluster.restart(1);
-    client.register_protocol(ping("After")).await.expect("its log can be applied again");
+    write(&client, "After").await.expect("its log can be applied again");
 }

@@ -8,6 +8,7 @@ use rekindle_net::relaying::disable_relay;
 use rekindle_net::secret::{ClusterSecret, Credential, Token};
 use rekindle_node::NodeConfig;
 use rekindle_proto::v1;
+use rekindle_proto::v1::applications_client::ApplicationsClient;
 use rekindle_proto::v1::cluster_client::ClusterClient;
 use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::ids::TokenName;
@@ -17,9 +18,10 @@ use tonic::codegen::http;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-use crate::support::harness::{Cluster, TEST_TIMEOUT, ping, session, wait_until};
-
-const SERVICE: &str = include_str!("../../../../proto/proto/rekindle/v1/cluster.proto");
+use crate::services::cluster::{codes, starts};
+use crate::support::harness::{Cluster, TEST_TIMEOUT, wait_until};
+use crate::support::schema::Schema;
+use crate::support::sessions::{ids, ping, session, two_roles};
 
 pub(crate) fn guarded(nodes: u64) -> Cluster {
     let secret = ClusterSecret::generate();
@@ -27,14 +29,13 @@ pub(crate) fn guarded(nodes: u64) -> Cluster {
 }
 
 pub(crate) async fn token(cluster: &Cluster, name: &str, right: v1::Right, sessions: &str) -> Token {
+    let scope = v1::CreateTokenRequest { right: right.into(), sessions: sessions.to_owned(), ..Default::default() };
+    token_with(cluster, name, scope).await
+}
+
+async fn token_with(cluster: &Cluster, name: &str, scope: v1::CreateTokenRequest) -> Token {
     let token = Token::generate(TokenName(name.to_owned()));
-    let request = v1::CreateTokenRequest {
-        name: name.to_owned(),
-        digest: token.digest().0.to_vec(),
-        right: right.into(),
-        sessions: sessions.to_owned(),
-        ..Default::default()
-    };
+    let request = v1::CreateTokenRequest { name: name.to_owned(), digest: token.digest().0.to_vec(), ..scope };
     cluster.client().create_token(request).await.expect("made");
     token
 }
@@ -57,7 +58,7 @@ async fn channel(cluster: &Cluster, id: u64) -> Channel {
 
 /// The status code that a call gets before its message is read.
 async fn call(channel: &mut Channel, name: &str) -> Option<Code> {
-    let request = http::Request::post(format!("http://node/rekindle.v1.Cluster/{name}"))
+    let request = http::Request::post(format!("http://node/rekindle.v1.{name}"))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .body(Body::new(http_body_util::Full::from(vec![0_u8; 5])))
@@ -71,12 +72,12 @@ async fn call(channel: &mut Channel, name: &str) -> Option<Code> {
 async fn every_rpc_requires_a_permission() {
     let cluster = guarded(1);
     cluster.leader().await;
-    let calls = SERVICE.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
-    let calls: Vec<&str> = calls.collect();
-    assert!(calls.len() > 30, "{calls:?}");
+    let mut calls: Vec<String> = Schema::read().calls().into_iter().map(|(name, _)| name).collect();
+    calls.retain(|name| name.starts_with("Cluster/") || name.starts_with("Applications/"));
+    assert!(calls.len() > 50, "{calls:?}");
     let mut channel = channel(&cluster, 1).await;
     for name in calls {
-        assert_eq!(call(&mut channel, name).await, Some(Code::Unauthenticated), "{name}");
+        assert_eq!(call(&mut channel, &name).await, Some(Code::Unauthenticated), "{name}");
     }
 }
 
@@ -88,7 +89,7 @@ async fn an_unauthenticated_call_is_rejected_before_its_message_arrives() {
     let mut channel = channel(&cluster, 1).await;
     let beginning = Bytes::from([&[0][..], &(16_u32 << 20).to_be_bytes()].concat());
     let frames = futures::stream::iter([Ok::<_, Status>(Frame::data(beginning))]).chain(futures::stream::pending());
-    let request = http::Request::post("http://node/rekindle.v1.Cluster/RegisterProtocol")
+    let request = http::Request::post("http://node/rekindle.v1.Applications/Deploy")
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .body(Body::new(StreamBody::new(frames)))
@@ -100,54 +101,43 @@ async fn an_unauthenticated_call_is_rejected_before_its_message_arrives() {
 }
 
 #[tokio::test]
-async fn a_limited_token_neither_sees_nor_deletes_the_protocols_of_others() {
+async fn a_limited_token_neither_sees_nor_deletes_the_apps_of_others() {
     let cluster = guarded(1);
-    let theirs = cluster.client().register_protocol(ping("Theirs")).await.expect("registered");
-    let team = client(&cluster, &token(&cluster, "team", v1::Right::Operate, "a-").await);
-    let own = team.register_protocol(ping("Own")).await.expect("registered");
-    team.start_session(session("a-1", &own)).await.expect("started");
-    let listed = team.list_protocols(false).await.expect("a list");
-    assert_eq!(listed.iter().map(|protocol| &protocol.protocol_id).collect::<Vec<_>>(), [&own]);
-    let delete = v1::DeleteProtocolRequest { protocol_id: theirs, ..Default::default() };
-    refused(team.delete_protocol(delete).await, Code::PermissionDenied, "without --sessions");
-    assert_eq!(cluster.client().list_protocols(false).await.expect("a list").len(), 2);
+    cluster.client().deploy(ping()).await.expect("deployed");
+    let scope = v1::CreateTokenRequest { right: v1::Right::Operate.into(), apps: "own".into(), ..Default::default() };
+    let team = client(&cluster, &token_with(&cluster, "team", scope).await);
+    team.deploy(two_roles("own")).await.expect("deployed");
+    let listed = team.list_apps().await.expect("a list");
+    assert_eq!(listed.iter().map(|app| app.name.as_str()).collect::<Vec<_>>(), ["own"]);
+    refused(team.delete_app("ping").await, Code::PermissionDenied, "begin with `own`");
+    assert_eq!(cluster.client().list_apps().await.expect("a list").len(), 2);
 }
 
 #[tokio::test]
 async fn a_token_grants_only_its_own_permissions() {
     let cluster = guarded(1);
-    let protocol = cluster.client().register_protocol(ping("Ping")).await.expect("registered");
+    cluster.client().deploy(ping()).await.expect("deployed");
     for name in ["a-1", "b-1"] {
-        cluster.client().start_session(session(name, &protocol)).await.expect("started");
+        cluster.client().start_app_session(session(name)).await.expect("started");
     }
     let reader = client(&cluster, &token(&cluster, "reader", v1::Right::Read, "").await);
-    assert_eq!(reader.list_sessions(false).await.expect("a list").len(), 2);
-    refused(reader.start_session(session("a-2", &protocol)).await, Code::PermissionDenied, "needs `operate`");
+    assert_eq!(ids(&reader).await.len(), 2);
+    refused(reader.start_app_session(session("a-2")).await, Code::PermissionDenied, "needs `operate`");
     refused(reader.list_tokens().await, Code::PermissionDenied, "needs `admin`");
 
-    let team = client(&cluster, &token(&cluster, "team", v1::Right::Operate, "a-").await);
-    let seen = team.list_sessions(true).await.expect("a list");
-    assert_eq!(seen.iter().map(|session| session.session.as_str()).collect::<Vec<_>>(), ["a-1"]);
-    team.start_session(session("a-2", &protocol)).await.expect("its own");
-    refused(team.start_session(session("b-2", &protocol)).await, Code::PermissionDenied, "begin with `a-`");
-    refused(team.get_session("b-1", false).await, Code::PermissionDenied, "begin with `a-`");
+    let team_token = token(&cluster, "team", v1::Right::Operate, "a-").await;
+    let team = client(&cluster, &team_token);
+    assert_eq!(Vec::from_iter(ids(&team).await), ["a-1"]);
+    team.start_app_session(session("a-2")).await.expect("its own");
+    refused(team.start_app_session(session("b-2")).await, Code::PermissionDenied, "begin with `a-`");
+    refused(team.get_app_session("b-1").await, Code::PermissionDenied, "begin with `a-`");
     let status = team.get_status(v1::GetStatusRequest::default()).await.expect("a status");
     assert_eq!((status.right(), status.sessions.as_str()), (v1::Right::Operate, "a-"), "it is told what it may do");
     refused(team.remove_node(7).await, Code::PermissionDenied, "needs `admin`");
-    // Each command on a stream is authorised too.
-    let cancel = |name: &str| v1::CommandRequest {
-        request_id: rekindle_rpc::new_request_id().0.to_vec(),
-        command: Some(v1::command_request::Command::CancelSession(v1::CancelSessionRequest {
-            session: name.to_owned(),
-            ..Default::default()
-        })),
-    };
-    let replies = team.execute(futures::stream::iter([cancel("b-1"), cancel("a-1")])).await.expect("a stream");
-    let replies: Vec<_> = replies.map(|reply| reply.expect("a reply").outcome.expect("an outcome")).collect().await;
-    let said_no = replies.iter().filter(
-        |outcome| matches!(outcome, v1::command_reply::Outcome::Refusal(refusal) if refusal.reason == "FORBIDDEN"),
-    );
-    assert_eq!((replies.len(), said_no.count()), (2, 1), "{replies:?}");
+    // Each call on a stream is authorised too.
+    let mut node = ApplicationsClient::with_interceptor(channel(&cluster, 1).await, Credential::bearer(&team_token));
+    let answers = node.batch(futures::stream::iter([starts(["b-3", "a-3"].map(session))])).await.expect("a stream");
+    assert_eq!(codes(answers.into_inner()).await, [(0, Code::PermissionDenied), (1, Code::Ok)].into());
 
     let admin = client(&cluster, &token(&cluster, "boss", v1::Right::Admin, "").await);
     assert_eq!(admin.list_tokens().await.expect("a list").len(), 3);
@@ -157,7 +147,7 @@ async fn a_token_grants_only_its_own_permissions() {
 async fn only_unrevoked_tokens_of_this_cluster_are_accepted() {
     let cluster = guarded(1);
     let made = token(&cluster, "ops", v1::Right::Admin, "").await;
-    client(&cluster, &made).list_sessions(false).await.expect("a list");
+    client(&cluster, &made).list_apps().await.expect("a list");
     let same_name = Token::generate(made.name.clone());
     for (stranger, says) in [
         (Credential::default(), "the call carries no secret"),
@@ -167,28 +157,28 @@ async fn only_unrevoked_tokens_of_this_cluster_are_accepted() {
         let client = Client::connect(cluster.endpoints()).expect("good endpoints").with_timeout(TEST_TIMEOUT);
         let client = client.with_credential(stranger);
         // The call fails at once, rather than as if the cluster were unreachable.
-        refused(client.list_sessions(false).await, Code::Unauthenticated, says);
-        refused(client.get_session("s", true).await, Code::Unauthenticated, "--token-file");
+        refused(client.list_apps().await, Code::Unauthenticated, says);
+        refused(client.find_session("s", true).await, Code::Unauthenticated, "--token-file");
     }
     let revoke = v1::RevokeTokenRequest { name: "ops".to_owned(), ..Default::default() };
     cluster.client().revoke_token(revoke).await.expect("revoked");
-    refused(client(&cluster, &made).list_sessions(false).await, Code::Unauthenticated, "was revoked");
+    refused(client(&cluster, &made).list_apps().await, Code::Unauthenticated, "was revoked");
 }
 
 #[tokio::test]
 async fn a_watch_at_any_node_ends_when_its_token_is_revoked() {
     let cluster = guarded(3);
-    let protocol = cluster.client().register_protocol(ping("Ping")).await.expect("registered");
-    cluster.client().start_session(session("s", &protocol)).await.expect("started");
+    cluster.client().deploy(ping()).await.expect("deployed");
+    cluster.client().start_app_session(session("s")).await.expect("started");
     let token = token(&cluster, "guest", v1::Right::Read, "").await;
     let follower = cluster.follower().await;
     let mut node = ClusterClient::with_interceptor(channel(&cluster, follower).await, Credential::bearer(&token));
     // A call that only the leader can answer is relayed with the token.
     node.list_sessions(v1::ListSessionsRequest::default()).await.expect("the leader's answer");
-    let watched = wait_until("the follower to know the token and the session", async || {
-        let mut request = Request::new(v1::WatchSessionRequest { session: "s".to_owned(), from: 1, generation: 0 });
+    let watched = wait_until("the follower to know the token", async || {
+        let mut request = Request::new(v1::WatchSessionsRequest { prefix: String::new(), after: Some(0), apps: true });
         disable_relay(&mut request);
-        node.clone().watch_session(request).await.ok()
+        node.clone().watch_sessions(request).await.ok()
     });
     let mut events = watched.await.into_inner();
     events.message().await.expect("an event").expect("the first one");
@@ -197,7 +187,7 @@ async fn a_watch_at_any_node_ends_when_its_token_is_revoked() {
     let ended = loop {
         match events.message().await {
             Ok(Some(_)) => {}
-            Ok(None) => panic!("it ended as if the session had"),
+            Ok(None) => panic!("it ended without an error"),
             Err(status) => break status,
         }
     };
@@ -220,14 +210,14 @@ async fn a_cluster_without_a_secret_creates_no_tokens() {
 async fn a_watch_of_all_sessions_is_limited_to_the_tokens_scope_and_lifetime() {
     let cluster = guarded(1);
     let team = client(&cluster, &token(&cluster, "team", v1::Right::Read, "a-").await);
-    let protocol = cluster.client().register_protocol(ping("Ping")).await.expect("registered");
-    let start = async |name| cluster.client().start_session(session(name, &protocol)).await.expect("started");
+    cluster.client().deploy(ping()).await.expect("deployed");
+    let start = async |name| cluster.client().start_app_session(session(name)).await.expect("started");
     start("b-1").await;
     start("a-1").await;
-    let mut foreign = Box::pin(team.watch_sessions("b-", Some(0)));
+    let mut foreign = Box::pin(team.watch_all_sessions("b-", Some(0)));
     refused(foreign.next().await.expect("an answer"), Code::PermissionDenied, "begin with `a-`");
-    let mut watch = Box::pin(team.watch_sessions("", Some(0)));
-    assert_eq!(crate::services::changes::next(&mut watch, 1).await, ["a-1/1"]);
+    let mut watch = Box::pin(team.watch_all_sessions("", Some(0)));
+    assert_eq!(crate::services::changes::next(&mut watch, 1).await, ["a-1/Started"]);
     let revoke = v1::RevokeTokenRequest { name: "team".to_owned(), ..Default::default() };
     cluster.client().revoke_token(revoke).await.expect("revoked");
     start("a-2").await;
@@ -249,5 +239,5 @@ async fn rate_limiting_one_token_does_not_affect_others() {
     let refusal = wait_until("a refusal", async || ask(&loud).await.err()).await;
     assert!(refusal.code() == Code::ResourceExhausted && refusal.message().contains("--token-rate"), "{refusal}");
     ask(&quiet).await.expect("an answer");
-    client(&cluster, &loud).list_sessions(false).await.expect("our client comes again");
+    client(&cluster, &loud).list_apps().await.expect("our client comes again");
 }

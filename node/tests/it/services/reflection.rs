@@ -26,5 +26,5 @@ async fn the_services_for_clients_are_described() {
     let names: Vec<_> = listed.service.iter().map(|service| service.name.as_str()).collect();
     assert_eq!(names, ["rekindle.v1.Cluster", "rekindle.v1.Applications", "grpc.health.v1.Health"]);
     let file = FileDescriptorProto::decode(&files.file_descriptor_proto[0][..]).expect("a file");
-    assert!(file.service[0].method.iter().any(|method| method.name() == "StartSession"));
+    assert!(file.service[0].method.iter().any(|method| method.name() == "GetStatus"));
 }

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use rekindle_node::{NodeConfig, NodeId, RunningNode, StartError};
 use rekindle_rpc::Client;
 
-use crate::support::harness::{TEST_TIMEOUT, ping, wait_for};
+use crate::support::harness::{TEST_TIMEOUT, wait_for};
+use crate::support::sessions::{ids, write};
 
 /// The node's advertised address, which is never dialled: it listens on a new port at each start.
 const ENDPOINT: &str = "127.0.0.1:1";
@@ -20,15 +21,14 @@ async fn start(folder: &Path, cluster: &str, id: u64) -> Result<RunningNode, Sta
     rekindle_node::start(NodeConfig::new(NodeId(id), cluster, folder, peers), listener).await
 }
 
-async fn register(node: &RunningNode, name: &str) {
+async fn store(node: &RunningNode, name: &str) {
     let client = Client::connect([node.local_addr().to_string()]).expect("an endpoint").with_timeout(TEST_TIMEOUT);
-    client.register_protocol(ping(name)).await.expect("registered");
+    write(&client, name).await.expect("written");
 }
 
 async fn names(node: &RunningNode) -> Vec<String> {
     let client = Client::connect([node.local_addr().to_string()]).expect("an endpoint").with_timeout(TEST_TIMEOUT);
-    let protocols = client.list_protocols(false).await.expect("a list");
-    protocols.into_iter().map(|protocol| protocol.name).collect()
+    ids(&client).await.into_iter().collect()
 }
 
 /// The data directory of a single node that stored some entries and was shut down.
@@ -36,7 +36,7 @@ async fn used_folder() -> tempfile::TempDir {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let node = start(folder.path(), "one", 1).await.expect("started");
     for name in ["First", "Second", "Third"] {
-        register(&node, name).await;
+        store(&node, name).await;
     }
     node.shutdown().await;
     folder
@@ -142,7 +142,7 @@ async fn shutdown_frees_the_data_directory_and_port() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let node = start(folder.path(), "one", 1).await.expect("started");
     let address = node.local_addr();
-    register(&node, "Only").await;
+    store(&node, "Only").await;
     node.shutdown().await;
     wait_for("the port to be free", || TcpListener::bind(address).ok());
     let node = start(folder.path(), "one", 1).await.expect("the folder is free at once");

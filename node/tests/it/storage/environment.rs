@@ -13,7 +13,8 @@ use rekindle_statemachine::ids::EntryTime;
 use tonic::transport::server::TcpIncoming;
 
 use crate::support::disks::MemoryDisk;
-use crate::support::harness::{TEST_TIMEOUT, ping, session};
+use crate::support::harness::TEST_TIMEOUT;
+use crate::support::sessions::{ids, write};
 
 struct FrozenClock;
 
@@ -60,13 +61,11 @@ async fn start_on(disk: &Arc<MemoryDisk>, free_space: Option<Arc<dyn FreeSpace>>
 async fn a_node_runs_on_another_disk_and_clock() {
     let disk = Arc::new(MemoryDisk::default());
     let (node, client) = start(&disk).await;
-    let protocol = client.register_protocol(ping("Seams")).await.expect("registered");
-    client.start_session(session("s", &protocol)).await.expect("started");
-    let view = client.get_session("s", false).await.expect("a session");
-    assert_eq!(view.summary.expect("a summary").started_at_ms, 1_000);
+    write(&client, "s").await.expect("started");
+    assert_eq!(client.get_app_session("s").await.expect("a session").started_ms, 1_000);
     node.shutdown().await;
     let (node, client) = start(&disk).await;
-    assert_eq!(client.list_sessions(false).await.expect("a list").len(), 1, "the disk is all that it needs");
+    assert_eq!(ids(&client).await.len(), 1, "the disk is all that it needs");
     node.shutdown().await;
 }
 
@@ -74,11 +73,11 @@ async fn a_node_runs_on_another_disk_and_clock() {
 async fn a_data_directory_from_a_release_without_identities_still_works() {
     let disk = Arc::new(MemoryDisk::default());
     let (node, client) = start(&disk).await;
-    client.register_protocol(ping("Old")).await.expect("registered");
+    write(&client, "Old").await.expect("written");
     node.shutdown().await;
     assert!(disk.forget(Table::Meta, b"identity"));
     let (node, client) = start(&disk).await;
-    client.register_protocol(ping("New")).await.expect("registered");
-    assert_eq!(client.list_protocols(false).await.expect("a list").len(), 2);
+    write(&client, "New").await.expect("written");
+    assert_eq!(ids(&client).await.len(), 2);
     node.shutdown().await;
 }

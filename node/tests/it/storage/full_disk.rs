@@ -10,9 +10,10 @@ use rekindle_proto::v1;
 use rekindle_rpc::ClientError;
 
 use crate::storage::environment;
-use crate::storage::history::{control, deploy, start};
+use crate::storage::history::{deploy, start};
 use crate::support::cuts::Cuts;
-use crate::support::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
+use crate::support::harness::{Cluster, wait_until};
+use crate::support::sessions::{control, ping, two_roles, write};
 
 /// More than any disk has.
 const UNATTAINABLE_FREE_BYTES: Option<u64> = Some(1 << 62);
@@ -60,17 +61,17 @@ async fn a_filling_disk_rejects_new_sessions_first_and_lets_an_operator_remove_o
 async fn a_node_rejects_writes_while_its_disk_is_full() {
     let free_space = Arc::new(FakeFreeSpace(AtomicU64::new(1 << 30)));
     let (node, client) = environment::start_in(Arc::clone(&free_space) as Arc<dyn FreeSpace>).await;
-    client.register_protocol(ping("First")).await.expect("there is room");
+    client.deploy(two_roles("first")).await.expect("there is room");
     free_space.0.store(1, Ordering::Relaxed);
     // A call retries until its deadline, which on a slow machine may come before the first reply.
     let impatient = client.clone().with_timeout(std::time::Duration::from_millis(500));
     let refused =
-        wait_until("a refusal", async || impatient.register_protocol(ping("Second")).await.err().filter(is_full)).await;
+        wait_until("a refusal", async || impatient.deploy(two_roles("second")).await.err().filter(is_full)).await;
     assert!(refused.to_string().contains("disk of this node is nearly full: 1 bytes are free"), "{refused}");
-    let names = client.list_protocols(false).await.expect("reads are served");
+    let names = client.list_apps().await.expect("reads are served");
     assert!(!names.is_empty());
     free_space.0.store(1 << 30, Ordering::Relaxed);
-    client.with_timeout(TEST_TIMEOUT).register_protocol(ping("Third")).await.expect("there is room again");
+    client.deploy(two_roles("third")).await.expect("there is room again");
     node.shutdown().await;
 }
 
@@ -84,7 +85,7 @@ async fn a_leader_with_a_full_disk_hands_over_leadership() {
         NodeConfig { keep_free, ..config }
     });
     let client = cluster.client();
-    client.register_protocol(ping("First")).await.expect("the others have room");
+    client.deploy(two_roles("first")).await.expect("the others have room");
     wait_until("another node to lead", async || (cluster.leader().await != 1).then_some(())).await;
     cluster.kill(1);
     full.store(false, Ordering::Relaxed);
@@ -109,10 +110,10 @@ async fn a_leader_whose_majority_needs_a_full_disk_lets_another_node_lead() {
         ..config
     };
     let cluster = Cluster::start_in(5, config, move |id, peers| world.environment(id, peers));
-    cluster.client().register_protocol(ping("Before")).await.expect("registered");
+    cluster.client().deploy(ping()).await.expect("deployed");
     let old = cluster.leader().await;
     let others: Vec<u64> = (1..FULL).filter(|id| *id != old).collect();
     let [bridge, left, right] = others[..] else { panic!("the node without room leads") };
     cuts.leave(&[(old, FULL), (old, bridge), (bridge, left), (bridge, right), (left, right)]);
-    cluster.client().register_protocol(ping("Across")).await.expect("registered by those that have room");
+    write(&cluster.client(), "Across").await.expect("written by those that have room");
 }

@@ -3,13 +3,13 @@
 use rekindle_node::NodeConfig;
 use rekindle_proto::v1;
 use rekindle_proto::v1::applications_client::ApplicationsClient;
-use rekindle_rpc::{Client, ClientError};
-use rekindle_statemachine::limits::ENDED_SESSIONS;
+use rekindle_rpc::Client;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::support::disks::Disks;
-use crate::support::harness::{Cluster, compact_soon, ping, session, wait_until};
+use crate::support::harness::{Cluster, compact_soon, wait_until};
+use crate::support::sessions::{control, ping, session};
 
 /// Repeats a call until a leader that supports applications gives a final answer.
 pub(super) async fn call<T>(
@@ -28,13 +28,7 @@ pub(super) async fn call<T>(
 }
 
 pub(super) async fn deploy(client: &Client) {
-    let request = v1::DeployRequest {
-        manifest: r#"{"name": "ping", "protocol": "Ping.scr", "command": ["worker"]}"#.to_owned(),
-        sources: [("Ping.scr".to_owned(), ping("Ping").sources.remove(0).text)].into(),
-        directory: "/app".to_owned(),
-        ..Default::default()
-    };
-    call(client, async |mut apps| apps.deploy(request.clone()).await).await.expect("deployed");
+    client.deploy(ping()).await.expect("deployed");
 }
 
 /// Starts a session, which stays queued because there is no agent. Returns whether it was newly created.
@@ -44,12 +38,6 @@ pub(super) async fn start(client: &Client, id: &str) -> Result<bool, Status> {
     let request =
         v1::AppStartRequest { app: "ping".to_owned(), id: id.to_owned(), input, labels, ..Default::default() };
     call(client, async |mut apps| apps.start(request.clone()).await).await.map(|reply| reply.created)
-}
-
-pub(super) async fn control(client: &Client, id: &str, action: v1::AppAction) {
-    let request_id = rand::random::<[u8; 16]>().to_vec();
-    let request = v1::AppControlRequest { request_id, id: id.to_owned(), action: action.into(), ..Default::default() };
-    call(client, async |mut apps| apps.control(request.clone()).await).await.expect("done");
 }
 
 /// The ids on all pages, oldest first.
@@ -138,6 +126,35 @@ async fn the_history_is_indexed_for_searches_across_restarts() {
 }
 
 #[tokio::test]
+async fn a_search_finds_only_the_runs_and_possible_descendants_of_an_id() {
+    let mut cluster = Cluster::start(1, compact_soon);
+    let client = cluster.client();
+    deploy(&client).await;
+    let parents = [("a@7", None), ("a", None), ("ab", None), ("b", Some("a")), ("c", Some("a:A:b")), ("d", Some("ab"))];
+    for (id, parent) in parents {
+        let labels = parent.map(|parent| ("parent".to_owned(), parent.to_owned())).into_iter().collect();
+        client.start_app_session(v1::AppStartRequest { labels, ..session(id) }).await.expect("started");
+    }
+    let check = async || {
+        let runs = v1::AppListRequest { runs_of: vec!["a".to_owned()], ..Default::default() };
+        assert_eq!(list(&client, runs).await, ["a@7", "a"]);
+        let descendants = v1::AppListRequest { descendants_of: vec!["a".to_owned()], ..Default::default() };
+        assert_eq!(list(&client, descendants).await, ["b", "c"]);
+    };
+    check().await;
+    for (id, _) in parents {
+        control(&client, id, v1::AppAction::Terminate).await;
+    }
+    // An erasure makes the node write its history to the disk, where only the index finds it.
+    client.erase_sessions(Vec::new()).await.expect("erased");
+    let confirm = async || client.confirm_erasure(v1::ConfirmErasureRequest::default()).await.ok();
+    wait_until("the erasure", async || confirm().await.filter(|reply| reply.pending_nodes.is_empty())).await;
+    cluster.kill(1);
+    cluster.restart(1);
+    check().await;
+}
+
+#[tokio::test]
 async fn a_full_history_rejects_new_sessions_and_keeps_the_old_ones() {
     let cluster = Cluster::start(1, |config| NodeConfig { history_budget: Some(1_000), ..config });
     let client = cluster.client();
@@ -148,26 +165,4 @@ async fn a_full_history_rejects_new_sessions_and_keeps_the_old_ones() {
     assert_eq!(start(&client, "a").await.ok(), Some(false));
     control(&client, "a", v1::AppAction::Delete).await;
     start(&client, "b").await.expect("there is space again");
-}
-
-#[tokio::test]
-async fn a_session_of_a_deployment_file_is_kept_after_many_others_and_a_restart() {
-    let mut cluster = Cluster::start(1, compact_soon);
-    let client = cluster.client();
-    // This waits until the feature level is raised.
-    deploy(&client).await;
-    let protocol = client.register_protocol(ping("Ping")).await.expect("registered");
-    for number in 0..ENDED_SESSIONS + 30 {
-        let name = format!("s{number}");
-        client.start_session(session(&name, &protocol)).await.expect("started");
-        client
-            .cancel_session(v1::CancelSessionRequest { session: name, ..Default::default() })
-            .await
-            .expect("cancelled");
-    }
-    cluster.kill(1);
-    cluster.restart(1);
-    assert_ne!(client.get_session("s0", false).await.expect("it is kept").ended_at_ms, 0);
-    let again = client.start_session(session("s0", &protocol)).await;
-    assert!(matches!(&again, Err(ClientError::Refused { reason, .. }) if reason == "NAME_TAKEN"), "{again:?}");
 }

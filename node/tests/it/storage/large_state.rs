@@ -4,7 +4,6 @@
 
 #![allow(clippy::print_stdout, reason = "how long it takes is what somebody looks for")]
 
-use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
@@ -12,10 +11,11 @@ use rekindle_node::{Compaction, NodeConfig};
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 
-use crate::support::harness::{Cluster, ping, session, wait_until};
+use crate::support::harness::{Cluster, wait_until};
+use crate::support::sessions::{app, control_request, large_session, ping, session};
 use crate::support::stand_in::{Agent, west};
 
-/// Total size of the protocols in MiB; `REKINDLE_STATE` overrides it.
+/// Total size of the sessions in MiB; `REKINDLE_STATE` overrides it.
 const STATE_MIB: usize = 1_000;
 /// Entries between two snapshots.
 const SNAPSHOT_AFTER: u64 = 3_000;
@@ -32,23 +32,15 @@ async fn snapshot_index(client: &Client) -> u64 {
     status.expect("a status").snapshot_index
 }
 
-/// A protocol that takes about 1 MiB of the state.
-pub(crate) fn long(number: usize) -> v1::RegisterProtocolRequest {
-    let mut request = ping(&format!("P{number}"));
-    let label = "x".repeat(200);
-    let text = (0..2_000).fold(String::new(), |mut text, at| {
-        let _ = writeln!(text, "  {label}{at}() from A to B;");
-        text
-    });
-    request.sources[0].text = request.sources[0].text.replacen("  ping()", &format!("{text}  ping()"), 1);
-    request
+async fn unfinished(client: &Client) -> usize {
+    let apps = client.list_apps().await.expect("a list");
+    apps[0].sessions.values().sum::<u64>().try_into().expect("a small number")
 }
 
 /// Times the cheapest log write: a command that is committed and then rejected.
 pub(crate) async fn commit(client: &Client) -> Duration {
     let begin = Instant::now();
-    let nobody = v1::CancelSessionRequest { session: "nobody".to_owned(), ..Default::default() };
-    drop(client.cancel_session(nobody).await);
+    drop(client.control_app_session(control_request("nobody", v1::AppAction::Terminate)).await);
     begin.elapsed()
 }
 
@@ -58,10 +50,11 @@ async fn commits_continue_while_a_large_state_is_saved() {
     let state = std::env::var("REKINDLE_STATE").map_or(STATE_MIB, |state| state.parse().expect("a number"));
     let cluster = Cluster::start(1, compacts);
     let client = cluster.client();
+    client.deploy(ping()).await.expect("deployed");
     for number in 0..state {
-        client.register_protocol(long(number)).await.expect("registered");
+        client.start_app_session(large_session(&format!("s{number}"), 1 << 20)).await.expect("started");
     }
-    println!("{state} protocols of about 1 MiB");
+    println!("{state} sessions of about 1 MiB");
     let mut last = snapshot_index(&client).await;
     for round in 1..=4 {
         let (mut times, begin) = (Vec::new(), Instant::now());
@@ -94,17 +87,12 @@ async fn a_node_with_ten_thousand_sessions_of_a_hundred_roles_restarts() {
     let names: Vec<String> = (0..ROLES).map(|role| format!("R{role}")).collect();
     let roles: Vec<String> = names.iter().map(|name| format!("role {name}")).collect();
     let messages = names.windows(2).map(|pair| format!("  m() from {} to {};\n", pair[0], pair[1]));
-    let mut line = ping("Line");
-    line.sources[0].text =
-        format!("module Line;\nglobal protocol Line({}) {{\n{}}}\n", roles.join(", "), messages.collect::<String>());
-    let protocol = client.register_protocol(line).await.expect("registered");
+    let line =
+        format!("module Ping;\nglobal protocol Line({}) {{\n{}}}\n", roles.join(", "), messages.collect::<String>());
+    client.deploy(app("ping", &line)).await.expect("deployed");
     let begin = Instant::now();
     for number in 0..SESSIONS {
-        let mut request = session(&format!("s{number}"), &protocol);
-        let spec = request.spec.as_mut().expect("a specification");
-        let role = spec.roles[0].clone();
-        spec.roles = names.iter().map(|name| v1::RoleSpec { role: name.clone(), ..role.clone() }).collect();
-        client.start_session(request).await.expect("started");
+        client.start_app_session(session(&format!("s{number}"))).await.expect("started");
     }
     println!("{SESSIONS} sessions of {ROLES} roles were started in {:.1?}", begin.elapsed());
     standing_by.abort();
@@ -112,8 +100,7 @@ async fn a_node_with_ten_thousand_sessions_of_a_hundred_roles_restarts() {
     let begin = Instant::now();
     cluster.restart(1);
     let started = begin.elapsed();
-    let sessions = wait_until("the node to lead", async || client.list_sessions(false).await.ok()).await;
-    assert_eq!(sessions.len(), SESSIONS);
+    assert_eq!(unfinished(&client).await, SESSIONS);
     println!("started again in {started:.1?}; knows all sessions and leads after {:.1?}", begin.elapsed());
 }
 
@@ -131,7 +118,7 @@ async fn a_hundred_thousand_sessions_on_a_thousand_agents() {
     let (steps, agents, sessions) = (4, 250, 25_000);
     let mut cluster = Cluster::start(1, |config| NodeConfig { lease_ttl: Duration::from_mins(10), ..config });
     let client = cluster.client();
-    let protocol = client.register_protocol(ping("Ping")).await.expect("registered");
+    client.deploy(ping()).await.expect("deployed");
     for step in 1..=steps {
         let channel = client.find_leader().await.expect("a leader").channel;
         for number in 0..agents {
@@ -139,7 +126,7 @@ async fn a_hundred_thousand_sessions_on_a_thousand_agents() {
             tokio::spawn(Agent::greet(channel.clone(), hello).await.expect("attached").stand_by());
         }
         let start = async |number| {
-            _ = client.start_session(session(&format!("s{step}-{number}"), &protocol)).await.expect("started");
+            _ = client.start_app_session(session(&format!("s{step}-{number}"))).await.expect("started");
         };
         stream::iter(0..sessions).for_each_concurrent(64, start).await;
         let memory = resident();
@@ -154,7 +141,7 @@ async fn a_hundred_thousand_sessions_on_a_thousand_agents() {
             begin.elapsed()
         );
     }
-    assert_eq!(client.list_sessions(false).await.expect("a list").len(), steps * sessions);
+    assert_eq!(unfinished(&client).await, steps * sessions);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

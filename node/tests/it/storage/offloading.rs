@@ -12,9 +12,10 @@ use rekindle_proto::v1::applications_client::ApplicationsClient;
 use rekindle_rpc::Client;
 use tonic::Status;
 
-use super::history::{call, control, deploy, start};
+use super::history::{call, deploy, start};
 use crate::support::disks::Disks;
 use crate::support::harness::{Cluster, compact_soon, wait_until};
+use crate::support::sessions::control;
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 

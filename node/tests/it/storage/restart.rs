@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use rekindle_node::{NodeConfig, Timings};
 
-use crate::services::cluster::{names, same_digest};
+use crate::services::cluster::same_digest;
 use crate::support::disks::{Disks, Log};
-use crate::support::harness::{Cluster, ping};
+use crate::support::harness::Cluster;
+use crate::support::sessions::{ids, write};
 
 /// Raises the disk timeouts so that they never expire, whatever the election timeout.
 fn patient_disk(config: NodeConfig) -> NodeConfig {
@@ -21,10 +22,10 @@ async fn a_leader_that_lost_its_last_writes_does_not_reuse_their_indexes() {
     let mounts = disks.clone();
     let mut cluster = Cluster::start_in(3, patient_disk, move |id, _| mounts.mount(id));
     let client = cluster.client();
-    client.register_protocol(ping("Before")).await.expect("registered");
+    write(&client, "Before").await.expect("written");
     let old = cluster.leader().await;
     disks.of(old).hold();
-    client.register_protocol(ping("Acknowledged")).await.expect("registered by the other two");
+    write(&client, "Acknowledged").await.expect("written by the other two");
     let others: Vec<u64> = (1..=3).filter(|id| *id != old).collect();
     // Kill the leader last, so that no other node is elected in between.
     for id in others.iter().copied().chain([old]) {
@@ -35,11 +36,11 @@ async fn a_leader_that_lost_its_last_writes_does_not_reuse_their_indexes() {
     cluster.restart(old);
     cluster.restart(others[0]);
     let client = cluster.client();
-    client.register_protocol(ping("After")).await.expect("registered by the old leader and another");
+    write(&client, "After").await.expect("written by the old leader and another");
     cluster.restart(others[1]);
     assert_eq!(same_digest(&cluster).await.len(), 3);
     let all = ["Acknowledged", "After", "Before"].map(str::to_owned);
-    assert_eq!(names(&client).await, BTreeSet::from(all), "what was acknowledged stands");
+    assert_eq!(ids(&client).await, BTreeSet::from(all), "what was acknowledged stands");
     no_term_has_two_logs(&disks.logs());
 }
 

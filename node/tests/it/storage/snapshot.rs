@@ -5,9 +5,10 @@ use std::time::Duration;
 use rekindle_node::{Compaction, NodeConfig};
 use rekindle_proto::v1;
 
-use crate::storage::large_state::{commit, long};
+use crate::storage::large_state::commit;
 use crate::support::disks::Disks;
-use crate::support::harness::{Cluster, TEST_TIMEOUT, compact_soon, ping, wait_until};
+use crate::support::harness::{Cluster, TEST_TIMEOUT, compact_soon, wait_until};
+use crate::support::sessions::{has_applied, large_session, ping, write};
 
 #[tokio::test]
 async fn a_node_that_lags_gets_the_snapshot() {
@@ -15,12 +16,12 @@ async fn a_node_that_lags_gets_the_snapshot() {
     let mounts = disks.clone();
     let mut cluster = Cluster::start_in(3, compact_soon, move |id, _| mounts.mount(id));
     let client = cluster.client();
-    client.register_protocol(ping("Before")).await.expect("registered");
+    write(&client, "Before").await.expect("written");
     let away = cluster.follower().await;
     cluster.kill(away);
     let count = 60;
     for number in 0..count {
-        client.register_protocol(ping(&format!("P{number}"))).await.expect("registered");
+        write(&client, &format!("P{number}")).await.expect("written");
     }
     let leader = cluster.leader().await;
     wait_until("the leader to have a snapshot in place of the log", async || {
@@ -32,8 +33,7 @@ async fn a_node_that_lags_gets_the_snapshot() {
     let returned = cluster.client_of(away);
     let stale = v1::GetStatusRequest { stale: true, digest: false };
     let status = wait_until("the node to catch up", async || {
-        let protocols = returned.list_protocols(true).await.ok()?;
-        if protocols.len() as u64 <= count {
+        if !has_applied(&returned, &["Before", &format!("P{}", count - 1)]).await {
             return None;
         }
         returned.get_status(stale).await.ok()
@@ -44,8 +44,7 @@ async fn a_node_that_lags_gets_the_snapshot() {
     cluster.kill(away);
     cluster.restart(away);
     let returned = cluster.client_of(away);
-    let protocols = returned.list_protocols(true).await.expect("a list").len() as u64;
-    assert!(protocols > 20, "the snapshot is back without the leader: {protocols}");
+    assert!(has_applied(&returned, &["Before", "P15"]).await, "the snapshot is back without the leader");
 }
 
 #[tokio::test]
@@ -54,7 +53,9 @@ async fn a_large_state_is_not_saved_again_for_a_few_small_entries() {
     let cluster = Cluster::start(1, move |config| NodeConfig { compaction, ..config });
     let client = cluster.client();
     let saved = async || client.get_status(v1::GetStatusRequest::default()).await.expect("a status").snapshot_index;
-    client.register_protocol(long(0)).await.expect("registered");
+    client.deploy(ping()).await.expect("deployed");
+    let large = large_session("large", 1 << 20);
+    client.start_app_session(large.clone()).await.expect("started");
     let first = wait_until("a snapshot", async || {
         commit(&client).await;
         Some(saved().await).filter(|index| *index > 0)
@@ -65,7 +66,7 @@ async fn a_large_state_is_not_saved_again_for_a_few_small_entries() {
     }
     assert_eq!(saved().await, first);
     for _ in 0..5 {
-        client.register_protocol(long(0)).await.expect("registered");
+        client.start_app_session(large.clone()).await.expect("a reply");
     }
     wait_until("a snapshot in place of a long log", async || {
         commit(&client).await;
@@ -95,12 +96,11 @@ async fn few_large_entries_do_not_pile_up() {
     let cluster =
         Cluster::start_in(1, move |config| NodeConfig { compaction, ..config }, move |id, _| mounts.mount(id));
     let client = cluster.client();
-    let mut large = ping("Large");
-    let messages: String = (0..50).map(|at| format!("{}{at}() from A to B;\n", "x".repeat(200))).collect();
-    large.sources[0].text = large.sources[0].text.replace("ping()", &format!("{messages}ping()"));
+    client.deploy(ping()).await.expect("deployed");
+    let large = large_session("large", 20 << 10);
     let load = async || {
         for _ in 0..300 {
-            client.register_protocol(large.clone()).await.expect("registered");
+            client.start_app_session(large.clone()).await.expect("a reply");
         }
     };
     load().await;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use rekindle_net::server::incoming::incoming;
 use rekindle_net::transport::Transport;
+use rekindle_node::mutants::Mutant;
 use rekindle_node::{Compaction, Environment, FailureCause, NodeConfig, NodeId, RunningNode, StartError, Timings};
-use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_testkit::reserve_address;
 use tempfile::TempDir;
@@ -23,6 +23,8 @@ type EnvironmentFactory = Box<dyn Fn(u64, &BTreeMap<NodeId, String>) -> Environm
 /// Nodes 1 to n.
 pub(crate) struct Cluster {
     pub(crate) nodes: BTreeMap<u64, Node>,
+    /// A bug for the client threads of the nodes that start from now on.
+    pub(crate) mutant: Option<Mutant>,
     config: Box<dyn Fn(NodeConfig) -> NodeConfig>,
     world: EnvironmentFactory,
     peers: BTreeMap<NodeId, String>,
@@ -71,7 +73,8 @@ impl Cluster {
             (1..=count).map(|id| (id, TcpListener::bind(reserve_address()).expect("a free port"))).collect();
         let address = |listener: &TcpListener| listener.local_addr().expect("its address");
         let peers = listeners.iter().map(|(id, listener)| (NodeId(*id), address(listener).to_string())).collect();
-        let mut cluster = Cluster { nodes: BTreeMap::new(), config: Box::new(config), world: Box::new(world), peers };
+        let mut cluster =
+            Cluster { nodes: BTreeMap::new(), mutant: None, config: Box::new(config), world: Box::new(world), peers };
         for (id, listener) in listeners {
             let folder = tempfile::tempdir().expect("a temporary folder");
             let node =
@@ -92,8 +95,9 @@ impl Cluster {
     fn run(&mut self, id: u64, listener: &TcpListener) {
         let config = self.config(id);
         let environment = (self.world)(id, &self.addresses());
-        let running =
-            std::thread::scope(|scope| scope.spawn(|| run(&config, &environment, listener)).join().expect("no panic"));
+        let mutant = self.mutant;
+        let start = || run(&config, &environment, listener, mutant);
+        let running = std::thread::scope(|scope| scope.spawn(start).join().expect("no panic"));
         self.nodes.get_mut(&id).expect("a known node").running = Some(running);
     }
 
@@ -267,9 +271,15 @@ pub(crate) fn calm() -> Timings {
 }
 
 /// Starts a node, retrying while its data directory is in use: a killed node's writer thread exits slightly later.
-fn run(config: &NodeConfig, environment: &Environment, listener: &TcpListener) -> (RunningNode, Runtime) {
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+fn run(
+    config: &NodeConfig,
+    environment: &Environment,
+    listener: &TcpListener,
+    mutant: Option<Mutant>,
+) -> (RunningNode, Runtime) {
+    let inject = move || assert!(mutant.is_none_or(Mutant::inject));
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(1).on_thread_start(inject).enable_all().build().expect("a runtime");
     let running = wait_for("the folder to be free", || {
         let listener = listener.try_clone().expect("another handle");
         match runtime.block_on(start(config.clone(), environment.clone(), listener)) {
@@ -318,42 +328,5 @@ pub(crate) fn compact_soon(config: NodeConfig) -> NodeConfig {
     NodeConfig {
         compaction: Compaction { snapshot_after: 20, replay: Duration::ZERO, keep: 0, purge_batch: 1 },
         ..config
-    }
-}
-
-/// A protocol of two roles, under a name of the test's choice.
-pub(crate) fn ping(name: &str) -> v1::RegisterProtocolRequest {
-    let text = format!(
-        "module {name};\nglobal protocol {name}(role A, role B) {{\n  ping() from A to B;\n  pong() from B to A;\n}}\n"
-    );
-    v1::RegisterProtocolRequest {
-        sources: vec![v1::Source { path: format!("{name}.scr"), text }],
-        main: format!("{name}.scr"),
-        ..Default::default()
-    }
-}
-
-/// A session of such a protocol.
-pub(crate) fn session(name: &str, protocol: &str) -> v1::StartSessionRequest {
-    let role = |name: &str| v1::RoleSpec {
-        role: name.into(),
-        mode: v1::Mode::Restart.into(),
-        command: vec!["true".into()],
-        ..Default::default()
-    };
-    let spec = v1::SessionSpec {
-        retention: v1::Retention::Retained.into(),
-        roles: vec![role("A"), role("B")],
-        max_restarts: 3,
-        window_ms: 60_000,
-        checkpoint_every: 1,
-        folder: "/".into(),
-        ..Default::default()
-    };
-    v1::StartSessionRequest {
-        session: name.into(),
-        protocol_id: protocol.into(),
-        spec: Some(spec),
-        ..Default::default()
     }
 }

@@ -1,16 +1,19 @@
 //! A fake agent.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use rekindle_node::NodeConfig;
 use rekindle_proto::v1::agent_message::Kind as Say;
 use rekindle_proto::v1::agents_client::AgentsClient;
+use rekindle_proto::v1::app_hosts_client::AppHostsClient;
 use rekindle_proto::v1::node_message::Kind as Heard;
-use rekindle_proto::{payload, v1};
+use rekindle_proto::{batches, v1};
 use rekindle_rpc::find_leader;
-use rekindle_statemachine::command::{Command, Reply};
-use rekindle_statemachine::effect::Order;
+use rekindle_statemachine::apps::command::Host;
+use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
 use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::{AgentId, AgentInstance};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -57,17 +60,12 @@ impl Agent {
         self.say.send(v1::AgentMessage { kind: Some(kind) }).await.expect("the stream stands");
     }
 
-    pub(crate) async fn report(&self, id: u8, command: &Command) {
-        let command = payload::encode_command(command);
-        self.say(Say::Command(v1::AgentCommand { request_id: vec![id; 16], command })).await;
-    }
-
     pub(crate) async fn hear(&mut self) -> Result<Option<Heard>, Status> {
         let next = tokio::time::timeout(TEST_TIMEOUT, self.hear.message()).await.expect("a message in time");
         Ok(next?.map(|message| message.kind.expect("a kind")))
     }
 
-    /// Renews its lease and ignores all directives, until the stream ends.
+    /// Renews its lease, until the stream ends.
     pub(crate) async fn stand_by(mut self) {
         let mut renewing = tokio::time::interval(Duration::from_millis(500));
         loop {
@@ -93,43 +91,71 @@ impl Agent {
         assert_eq!(self.hear().await.expect("no error"), None);
     }
 
-    /// Expects a request for worker logs, and replies with `processes`.
-    pub(crate) async fn tells(&mut self, processes: Vec<v1::ProcessLog>) -> v1::AskLogs {
-        match self.hear().await {
-            Ok(Some(Heard::AskLogs(asked))) => {
-                self.say(Say::Logs(v1::Logs { number: asked.number, processes })).await;
-                asked
-            }
-            other => panic!("{other:?}"),
-        }
-    }
-
     pub(crate) async fn granted(&mut self) -> v1::Granted {
         match self.hear().await {
             Ok(Some(Heard::Granted(granted))) => granted,
             other => panic!("{other:?}"),
         }
     }
+}
 
-    /// Expects a request for its roles' status, and does not reply.
-    pub(crate) async fn asked(&mut self) -> v1::Describe {
-        match self.hear().await {
-            Ok(Some(Heard::Describe(asked))) => asked,
-            other => panic!("{other:?}"),
+/// The stream on which agent `west` gets its sessions and reports about them.
+pub(crate) struct Hosting {
+    outgoing: mpsc::Sender<v1::BatchPiece>,
+    incoming: Streaming<v1::BatchPiece>,
+    assembler: batches::Assembler,
+    unread: VecDeque<ToAgent>,
+}
+
+impl Hosting {
+    /// Opens the stream at the leader. The instance must hold a lease.
+    pub(crate) async fn open(cluster: &Cluster, instance: u64) -> Self {
+        let host = Host { agent: AgentId("west".to_owned()), instance: AgentInstance(instance) };
+        wait_until("a stream for sessions", async || {
+            let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
+            let (outgoing, pieces) = mpsc::channel(16);
+            for message in [ToLeader::Hello(host.clone()), ToLeader::Resources(None)] {
+                outgoing.send(batches::split(&[message]).remove(0)).await.expect("free space");
+            }
+            let reply = AppHostsClient::new(leader.channel).host(ReceiverStream::new(pieces)).await.ok()?;
+            let incoming = reply.into_inner();
+            Some(Hosting { outgoing, incoming, assembler: batches::Assembler::default(), unread: VecDeque::new() })
+        })
+        .await
+    }
+
+    pub(crate) async fn send(&self, message: ToLeader) {
+        for piece in batches::split(&[message]) {
+            self.outgoing.send(piece).await.expect("the stream is open");
         }
     }
 
-    pub(crate) async fn order(&mut self) -> Order {
-        match self.hear().await {
-            Ok(Some(Heard::Order(order))) => payload::decode_order(&order).expect("an order"),
-            other => panic!("{other:?}"),
+    /// The next directive, or `None` at the end of the stream.
+    pub(crate) async fn next(&mut self) -> Option<ToAgent> {
+        while self.unread.is_empty() {
+            let piece = tokio::time::timeout(TEST_TIMEOUT, self.incoming.message()).await.expect("a directive in time");
+            let batch: Option<Vec<ToAgent>> = self.assembler.add(&piece.ok()??).expect("a valid batch");
+            self.unread.extend(batch.into_iter().flatten());
+        }
+        self.unread.pop_front()
+    }
+
+    /// Skips to the next assignment.
+    pub(crate) async fn assignment(&mut self) -> Box<Assignment> {
+        loop {
+            if let ToAgent::Assign(assignment) = self.next().await.expect("the stream is open") {
+                return assignment;
+            }
         }
     }
 
-    pub(crate) async fn reply(&mut self) -> (Vec<u8>, Reply) {
-        match self.hear().await {
-            Ok(Some(Heard::Reply(reply))) => (reply.request_id, payload::decode_reply(&reply.reply).expect("a reply")),
-            other => panic!("{other:?}"),
+    /// Skips to the next answer to a report.
+    pub(crate) async fn answer(&mut self) -> ToAgent {
+        loop {
+            let directive = self.next().await.expect("the stream is open");
+            if matches!(directive, ToAgent::Acknowledge { .. } | ToAgent::Revoke { .. }) {
+                return directive;
+            }
         }
     }
 }
