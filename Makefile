@@ -52,7 +52,7 @@ build: setup
 
 # The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=app-core` narrows it.
 # A test binary that passed is skipped until its inputs change.
-CRATES ?= protocol statemachine wire app-core deployment-core
+CRATES ?= protocol statemachine wire app-core
 quick: export CARGO_INCREMENTAL = 1
 quick:
 	$(CARGO) fmt --all --check
@@ -174,7 +174,6 @@ measure: setup
 
 # Optimised build; compiles RocksDB once more.
 bench: setup bench-protocol
-	$(CARGO) run --locked --release --bin rekindle -- bench recovery
 	$(CARGO) run --locked --release --bin rekindle -- bench load
 
 # Compares applications with DBOS, Ray and Temporal; see tools/bench/apps/README.md. Needs root. ARGS go to compare.py.

@@ -13,26 +13,21 @@ const FILES: [&str; 6] = [
 ];
 
 /// Fields for log entries, snapshots and worker messages. They are generated as `Bytes`, so sending them does not copy them.
-const SHARED_BYTES: [&str; 10] = [
+const SHARED_BYTES: [&str; 9] = [
     ".rekindle.v1.BatchPiece",
     ".rekindle.v1.Payload",
     ".rekindle.v1.DeployRequest",
     ".rekindle.v1.RaftMessage",
     ".rekindle.v1.SnapshotChunk",
     ".rekindle.v1.StoredRecord",
-    ".rekindle.v1.Envelope.payload",
     ".rekindle.v1.SavedPiece",
     ".rekindle.v1.WorkerInput",
     ".rekindle.v1.WorkerOutput",
 ];
 
 /// Boxed, because each is many times the size of the other variants of its `oneof`.
-const LARGE_VARIANTS: [&str; 4] = [
-    ".rekindle.v1.AppCall.request.start",
-    ".rekindle.v1.AppAnswer.outcome.wait",
-    ".rekindle.v1.CommandRequest.command.start_session",
-    ".rekindle.v1.FoundSession.kind.app",
-];
+const LARGE_VARIANTS: [&str; 3] =
+    [".rekindle.v1.AppCall.request.start", ".rekindle.v1.AppAnswer.outcome.wait", ".rekindle.v1.FoundSession.kind.app"];
 
 /// Changes to the generated code for which tonic has no option.
 const REWRITES: [(&str, &str); 3] = [

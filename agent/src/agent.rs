@@ -15,10 +15,6 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, TryStreamExt};
 use rekindle_blobs::{Blobs, Janitor};
-use rekindle_deployment::{
-    AgentStats, Carriers, ChannelService, Host, MAX_MESSAGE_BYTES, Sessions, SpaceMonitor, Store, Versions, signals,
-};
-use rekindle_deployment_core::{CrashAt, Setup};
 use rekindle_files::Links;
 use rekindle_net::encryption::{self, DataKey};
 use rekindle_net::secret::{ClusterSecret, Credential, Guard, SecretError};
@@ -29,10 +25,7 @@ use rekindle_net::transport::{AcceptedStream, Dialer, Transport};
 use rekindle_processes::launcher::keeper::{Keeper, KeeperGuard};
 use rekindle_processes::launcher::orphans::WorkerRecords;
 use rekindle_processes::launcher::{Launcher, descriptors};
-use rekindle_processes::local_event::EventHook;
-use rekindle_processes::log::archive::Archive;
 use rekindle_processes::log::{LogSink, tracing_sink};
-use rekindle_proto::v1::channels_server::ChannelsServer;
 use rekindle_proto::v1::remote_workers_server::RemoteWorkersServer;
 use rekindle_rpc::Client;
 use rekindle_statemachine::agents::check_agent;
@@ -40,20 +33,19 @@ use rekindle_statemachine::apps::resources::Resources;
 use rekindle_statemachine::ids::{AgentId, NodeId};
 use rekindle_statemachine::traits::AgentProfile;
 use rekindle_wire::limits::Limits;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
-use crate::apps::{Apps, Inventory, ServiceSteps};
-use crate::dispatch::{Engines, Uplink};
+use crate::apps::{Apps, Inventory, Probe, ServiceSteps};
 use crate::error::{AgentError, StartError};
+use crate::link::events::EventHook;
 use crate::link::{ClusterIdentity, Link, LinkSetup};
 
 /// How long a start waits for a blob store that does not answer.
 const REWRAP_TIMEOUT: Duration = Duration::from_secs(10);
-const REPORT_QUEUE_CAPACITY: usize = 256;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of streams in flight on one connection from another agent.
@@ -71,10 +63,10 @@ pub struct AgentConfig {
     /// The transport for connections to nodes and between agents.
     pub transport: Transport,
     /// The data directory. It records worker processes, so that a restarted agent can kill its predecessor's leftovers,
-    /// and holds the messages of sessions with retention `durable`. Only one agent may use it at a time.
+    /// and caches code. Only one agent may use it at a time.
     pub data_dir: Option<PathBuf>,
-    /// The store for checkpoints larger than 64 KiB: `file:///DIRECTORY`, which several agents may share, or
-    /// `s3://BUCKET/PREFIX`. Needs a data directory, through which workers read their checkpoint files.
+    /// The store for large values: `file:///DIRECTORY`, which several agents may share, or
+    /// `s3://BUCKET/PREFIX`.
     pub blobs: Option<String>,
     /// The host's labels, such as `gpu` or `zone=a`.
     pub labels: Vec<String>,
@@ -88,10 +80,10 @@ pub struct AgentConfig {
     pub log: LogSink,
     /// Called for local events, on the agent's tasks; it must not block for long.
     pub hook: EventHook,
-    /// Size and count limits.
+    /// Limits on worker logs.
     pub limits: Limits,
-    /// Faults to inject.
-    pub faults: Vec<CrashAt>,
+    /// Observes the frames of hosted workers, and may kill those workers.
+    pub probe: Option<Arc<dyn Probe>>,
     /// The keeper of the workers: a program, with arguments, that calls [`rekindle_keeper::run`].
     pub keeper: Vec<OsString>,
     /// Whether the keeper starts only with the first hosted worker. Until then, the agent needs nothing of Linux.
@@ -99,7 +91,7 @@ pub struct AgentConfig {
 }
 
 impl AgentConfig {
-    /// A configuration with defaults: no data directory, worker logs to `tracing`, no faults.
+    /// A configuration with defaults: no data directory, and worker logs to `tracing`.
     pub fn new(id: AgentId, endpoints: Vec<String>, keeper: Vec<OsString>) -> Self {
         AgentConfig {
             id,
@@ -115,7 +107,7 @@ impl AgentConfig {
             log: tracing_sink(),
             hook: Arc::new(|_| {}),
             limits: Limits::default(),
-            faults: Vec::new(),
+            probe: None,
             keeper,
             defers_keeper: false,
         }
@@ -143,7 +135,6 @@ impl fmt::Debug for AgentConfig {
             .field("secret", &self.secret)
             .field("data_dir", &self.data_dir)
             .field("limits", &self.limits)
-            .field("faults", &self.faults)
             .finish_non_exhaustive()
     }
 }
@@ -181,48 +172,28 @@ impl Agent {
         let (cluster, transport) = (cluster.with_dialer(dialer.clone()), dialer.transport.clone());
         let (lock, records) = config.data_dir.as_deref().map(open_data_dir).transpose()?.unzip();
         let held = wait_for_leftovers(config.data_dir.as_deref()).await?;
-        let blobs = config.blobs.as_deref().map(|url| open_blobs(url, config.data_dir.as_deref())).transpose()?;
+        let blobs = config.blobs.as_deref().map(open_blobs).transpose()?;
         let (token, identity) = (token(config.data_dir.as_deref())?, identity(config.data_dir.as_deref())?);
         apply_key(config.data_dir.as_deref(), blobs.as_ref(), identity.cluster()).await?;
         let connections = CancellationToken::new();
         let listener = listen(listener, config.connections, connections.clone()).map_err(StartError::Listen)?;
         let (keeper, keeper_thread) = open_keeper(config.keeper, held, config.defers_keeper)?;
 
-        let (tasks, workers, stop) = (TaskTracker::new(), TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let stop = CancellationToken::new();
         let failure: Arc<OnceLock<AgentError>> = Arc::default();
-        let (store, writer) = open_store(config.data_dir.as_deref(), &failure, &stop)?.unzip();
-        let (archive, archived) = open_archive(config.data_dir.as_deref(), &config.limits)?;
-        let (reports, reported) = mpsc::channel(REPORT_QUEUE_CAPACITY);
         let (leader, led) = watch::channel(None);
-        let hook = config.hook;
         tasks.spawn(stop.clone().run_until_cancelled_owned(crate::heap::trim_at_rest()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(ClusterSecret::follow_file(config.secret.clone())));
-        let (log, limits, launcher) = (Arc::clone(&config.log), config.limits, Launcher::new(keeper.clone(), records));
+        let launcher = Launcher::new(keeper.clone(), records);
         let apps =
-            Apps::new(launcher.clone(), log, limits.clone(), config.data_dir.as_deref(), inventory, dialer.clone());
-        let host = Arc::new(Host {
-            setup: Setup { me: config.id.clone(), limits, faults: config.faults, blobs: blobs.is_some() },
-            signal_socket: signals::answer(cluster.clone(), &tasks, &stop).map_err(StartError::Listen)?.into(),
-            log: config.log,
-            archive,
-            hook: Arc::clone(&hook),
-            fenced: 0.into(),
-            carriers: Carriers::new(dialer.clone(), tasks.clone(), stop.clone()),
-            launcher,
-            versions: Versions::default(),
-            reports,
-            leader: led.clone(),
-            tasks: tasks.clone(),
-            workers: workers.clone(),
-            store: store.clone(),
-            blobs: blobs.clone(),
-        });
+            Apps::new(launcher, config.log, config.limits, config.data_dir.as_deref(), inventory, dialer.clone());
         maintain_blobs(blobs.as_ref(), cluster.clone(), &tasks, &stop);
-        let engines = Engines { apps: Arc::new(apps.with_blobs(blobs.clone())), deployment: Sessions::new(host) };
+        let apps = Arc::new(apps.with_blobs(blobs.clone()).with_probe(config.probe));
 
         let incoming = transport.secured(listener, config.connections.connections);
-        tasks.spawn(serve(engines.clone(), Guard::new(config.secret), incoming, stop.clone(), Arc::clone(&failure)));
+        tasks.spawn(serve(Arc::clone(&apps), Guard::new(config.secret), incoming, stop.clone(), Arc::clone(&failure)));
 
         let setup = LinkSetup {
             agent: config.id,
@@ -234,26 +205,21 @@ impl Agent {
             identity,
             labels: config.labels,
             capacity: config.capacity,
-            engines: engines.clone(),
-            uplink: Uplink::new(store, reported),
+            apps: Arc::clone(&apps),
             leader,
-            hook,
+            hook: config.hook,
             keeper: keeper.clone(),
             blobs,
         };
-        tasks.spawn(run_link(setup, engines.clone(), stop.clone(), Arc::clone(&failure)));
+        tasks.spawn(run_link(setup, Arc::clone(&apps), stop.clone(), Arc::clone(&failure)));
         tasks.close();
-        workers.close();
         Ok(RunningAgent {
             tasks,
-            workers,
             stop: stop.clone(),
             leader: led,
             failure,
             lock,
-            writer: Mutex::new(writer),
-            archived: Mutex::new(Some(archived)),
-            engines: Mutex::new(Some(engines)),
+            apps,
             keeper: KeeperGuard(keeper),
             // Reads the keeper's events, and ends with the keeper.
             keeper_thread: Mutex::new(Some(keeper_thread)),
@@ -264,26 +230,21 @@ impl Agent {
 }
 
 /// Keeps the link to the leader until it fails or the agent stops, then ends the sessions.
-async fn run_link(setup: LinkSetup, engines: Engines, stop: CancellationToken, failure: Arc<OnceLock<AgentError>>) {
+async fn run_link(setup: LinkSetup, apps: Arc<Apps>, stop: CancellationToken, failure: Arc<OnceLock<AgentError>>) {
     let mut link = Link::new(setup);
-    if let Some(error) = stop.run_until_cancelled(link.run()).await {
-        failure.get_or_init(|| error);
-        engines.clear().await;
-    } else {
-        engines.deployment.dismiss("the agent is shutting down").await;
-        engines.clear().await;
+    let error = stop.run_until_cancelled(link.run()).await;
+    apps.clear().await;
+    match error {
+        Some(error) => _ = failure.get_or_init(|| error),
+        None if apps.is_exiting() => link.release().await,
         // An embedded agent does not drain: it stops together with its cluster.
-        if engines.deployment.mode().ending {
-            link.release().await;
-        }
+        None => {}
     }
     stop.cancel();
 }
 
-/// How long shutdown waits, after every task has ended, for each of the worker tasks, the message store and the keeper.
+/// How long shutdown waits, after every task has ended, for the keeper.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long shutdown waits for the remaining worker logs to be written.
-const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for the killed processes of an earlier agent to exit.
 const LEFTOVER_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -291,22 +252,16 @@ const LEFTOVER_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct RunningAgent {
     tasks: TaskTracker,
-    workers: TaskTracker,
     stop: CancellationToken,
     leader: watch::Receiver<Option<NodeId>>,
     failure: Arc<OnceLock<AgentError>>,
     /// The lock on the data directory.
     lock: Option<File>,
-    /// The store's writer thread, which ends after all tasks have.
-    writer: Mutex<Option<JoinHandle<()>>>,
-    /// Completes once the worker logs are written, after every task has ended.
-    archived: Mutex<Option<oneshot::Receiver<()>>>,
-    /// Dropped when the agent stops, because sessions hold the store, whose writer ends only with its last handle.
-    engines: Mutex<Option<Engines>>,
+    apps: Arc<Apps>,
     keeper: KeeperGuard,
     /// The thread that reads the keeper's events. It ends when the keeper exits.
     keeper_thread: Mutex<Option<JoinHandle<()>>>,
-    /// Closes the connections of other agents, which also hold the sessions.
+    /// Closes the connections of other agents.
     connections: CancellationToken,
     _stop_on_drop: [tokio_util::sync::DropGuard; 2],
 }
@@ -326,25 +281,7 @@ impl RunningAgent {
     /// [`RunningAgent::failed`] gives the reason.
     pub async fn wait(&self) {
         self.tasks.wait().await;
-        // Sessions have already waited for their processes, so any that are left are stuck in the kernel.
-        drop(tokio::time::timeout(CLOSE_TIMEOUT, self.workers.wait()).await);
         self.connections.cancel();
-        drop(self.engines.lock().unwrap_or_else(PoisonError::into_inner).take());
-        let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(writer) = writer {
-            // A database that is still open at exit may crash the process. The panic hook has reported any panic in the
-            // writer.
-            if !join_with_timeout(CLOSE_TIMEOUT, writer).await {
-                tracing::error!(
-                    "the message store is still in use: the agent exits without closing it; no data is lost"
-                );
-            }
-        }
-        let archived = self.archived.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(archived) = archived {
-            // Nothing depends on the logs, so do not wait long for a stalled disk.
-            drop(tokio::time::timeout(LOG_FLUSH_TIMEOUT, archived).await);
-        }
         let keeper_thread = self.keeper_thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(keeper_thread) = keeper_thread {
             self.keeper.0.end();
@@ -353,34 +290,26 @@ impl RunningAgent {
         }
     }
 
-    /// The agent's current statistics; empty once it has stopped.
-    pub async fn stats(&self) -> AgentStats {
-        let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let Some(engines) = engines else { return AgentStats::default() };
-        engines.stats().await
+    /// The number of copies of replicated roles that were outvoted since the agent started.
+    pub fn disagreements(&self) -> u64 {
+        self.apps.disagreements()
     }
 
     /// Returns when no attached worker is left, and the cluster has stored their deaths.
     pub async fn workers_gone(&self) {
-        let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(engines) = engines {
-            engines.apps.workers_gone().await;
-        }
+        self.apps.workers_gone().await;
     }
 
     /// The steps that run or wait in attached workers.
     pub fn service_steps(&self) -> ServiceSteps {
-        let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner);
-        engines.as_ref().map(|engines| engines.apps.service_steps()).unwrap_or_default()
+        self.apps.service_steps()
     }
 
     /// Moves every role that can move without losing work to another agent. Returns when no more can, or after
     /// `timeout`.
     pub async fn drain(&self, timeout: Duration) {
-        let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let Some(engines) = engines else { return };
-        engines.change_mode(|mode| mode.ending = true).await;
-        if tokio::time::timeout(timeout, engines.wait_drained()).await.is_err() {
+        self.apps.begin_exit();
+        if tokio::time::timeout(timeout, self.apps.drained()).await.is_err() {
             tracing::warn!("not all roles moved within {timeout:?}: they are stopped, and recovered as after a crash");
         }
     }
@@ -407,8 +336,8 @@ impl RunningAgent {
     }
 }
 
-/// Returns whether a thread ends within `timeout`. The exit of this process does not wait for the thread either.
-async fn join_with_timeout(timeout: Duration, thread: JoinHandle<()>) -> bool {
+/// Waits at most `timeout` for a thread to end. The exit of this process does not wait for the thread either.
+async fn join_with_timeout(timeout: Duration, thread: JoinHandle<()>) {
     let (ends, ended) = oneshot::channel();
     let waits = std::thread::Builder::new().name("last-wait".to_owned()).spawn(move || {
         // The panic hook has already reported any panic in the thread.
@@ -416,7 +345,9 @@ async fn join_with_timeout(timeout: Duration, thread: JoinHandle<()>) -> bool {
         // The waiter may have timed out.
         let _ = ends.send(());
     });
-    waits.is_ok() && tokio::time::timeout(timeout, ended).await.is_ok()
+    if waits.is_ok() {
+        drop(tokio::time::timeout(timeout, ended).await);
+    }
 }
 
 /// Waits until the keeper of an earlier, killed agent on this directory has ended every process, so that none runs
@@ -470,7 +401,7 @@ fn open_data_dir(folder: &Path) -> Result<(File, WorkerRecords), StartError> {
 
 /// Serves other agents and attached workers until this agent stops. A failure of the server stops the agent.
 async fn serve(
-    Engines { apps, deployment }: Engines,
+    apps: Arc<Apps>,
     guard: Guard,
     incoming: impl Stream<Item = io::Result<AcceptedStream<Connection>>> + Send + 'static,
     stop: CancellationToken,
@@ -482,7 +413,6 @@ async fn serve(
         .map_ok(move |socket| Arc::clone(&apps).intercept(socket, for_workers.clone()).map(Ok))
         .try_buffer_unordered(usize::MAX)
         .try_filter_map(futures::future::ok);
-    let service = ChannelsServer::new(ChannelService::new(deployment)).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let known = guard.clone();
     let arriving = RequestLimitLayer::new(
         Memory::default(),
@@ -494,7 +424,6 @@ async fn serve(
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
         .layer(arriving)
-        .add_service(InterceptedService::new(service, guard.clone()))
         .add_service(InterceptedService::new(RemoteWorkersServer::new(workers), guard));
     let serving = server.serve_with_incoming(incoming);
     // Abort the streams of other agents instead of draining them; they are designed to survive that.
@@ -518,31 +447,6 @@ async fn apply_key(data_dir: Option<&Path>, blobs: Option<&Blobs>, cluster: &[u8
     Ok(())
 }
 
-/// Opens the message store, if there is a data directory. A later failure of the store stops the agent.
-fn open_store(
-    data_dir: Option<&Path>,
-    failure: &Arc<OnceLock<AgentError>>,
-    stop: &CancellationToken,
-) -> Result<Option<(Store, JoinHandle<()>)>, StartError> {
-    let Some(folder) = data_dir.map(|folder| folder.join("messages")) else { return Ok(None) };
-    let (failure, stop) = (Arc::clone(failure), stop.clone());
-    let failed = move |error| {
-        failure.get_or_init(|| AgentError::Disk(error));
-        stop.cancel();
-    };
-    let opened = rekindle_files::ensure_private_dir(&folder, &["CURRENT"], Links::Refused)
-        .map_err(|error| error.to_string())
-        .and_then(|()| Store::open(&folder, SpaceMonitor::for_directory(folder.clone()), failed));
-    opened.map(Some).map_err(|reason| StartError::Messages { folder, reason })
-}
-
-/// Opens the archive of worker logs.
-fn open_archive(data_dir: Option<&Path>, limits: &Limits) -> Result<(Archive, oneshot::Receiver<()>), StartError> {
-    let folder = data_dir.map(|folder| folder.join("logs"));
-    let opened = Archive::start(folder.as_deref(), limits);
-    opened.map_err(|source| StartError::DataDir { folder: folder.unwrap_or_default(), source })
-}
-
 /// Spawns the tasks that rewrap the blob store's keys and garbage-collect its blobs until the agent stops.
 fn maintain_blobs(blobs: Option<&Blobs>, cluster: Client, tasks: &TaskTracker, stop: &CancellationToken) {
     if let Some(blobs) = blobs {
@@ -552,12 +456,8 @@ fn maintain_blobs(blobs: Option<&Blobs>, cluster: Client, tasks: &TaskTracker, s
     }
 }
 
-fn open_blobs(url: &str, data_dir: Option<&Path>) -> Result<Blobs, StartError> {
-    let opened = match data_dir {
-        Some(folder) => Blobs::open(url, folder.join("fetched")),
-        None => Err("it needs a data directory: `agent start --data-dir`".to_owned()),
-    };
-    opened.map_err(|reason| StartError::Blobs { url: url.to_owned(), reason })
+fn open_blobs(url: &str) -> Result<Blobs, StartError> {
+    Blobs::open(url).map_err(|reason| StartError::Blobs { url: url.to_owned(), reason })
 }
 
 /// The token that identifies processes with this data directory to the cluster; without a directory, only this process.

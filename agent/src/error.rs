@@ -41,17 +41,6 @@ pub enum StartError {
         /// Which key it needs.
         reason: String,
     },
-    /// The message store cannot be opened.
-    #[error(
-        "cannot open the message store in `{}`: {reason}\n\
-         hint: if the disk is full, free some space; no data is lost. If you remove that directory, the agent \
-         starts as if its disk were lost", .folder.display()
-    )]
-    Messages {
-        folder: PathBuf,
-        /// The database's error.
-        reason: String,
-    },
     /// The blob store cannot be used.
     #[error("cannot use the blob store {url}: {reason}")]
     Blobs {
@@ -90,13 +79,7 @@ pub enum AgentError {
         /// The other process's address.
         address: String,
     },
-    /// The server for other agents' messages failed.
-    #[error("cannot accept messages from other agents any more: {0}")]
+    /// The server for other agents and attached workers failed.
+    #[error("cannot accept connections any more: {0}")]
     Serving(String),
-    /// A write to or read from the disk failed.
-    #[error(
-        "the disk failed: {0}; all workers of this agent were stopped\n\
-         hint: no acknowledged data is lost; restart the agent once the disk works and has free space"
-    )]
-    Disk(String),
 }

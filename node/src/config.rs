@@ -39,12 +39,6 @@ pub struct NodeConfig {
     pub transport: Transport,
     /// How long an agent may run its workers after its last renewal.
     pub lease_ttl: Duration,
-    /// How long an agent may take to report the position of a frozen role, or to confirm that it has released a role
-    /// that it lost. After that, the role moves to another agent if one is eligible; otherwise the lease is revoked.
-    pub position_timeout: Duration,
-    /// How long an agent may take to acknowledge restoring a role before the role moves to another eligible agent.
-    /// Replay takes as long as the program does, so this timeout is meant to catch hangs, not slow workers.
-    pub restore_timeout: Duration,
     /// The node accepts no new work with fewer free bytes than this on its disk. `None` derives it from the disk size.
     pub keep_free: Option<u64>,
     /// How long a new node must keep up with the log before it is promoted to voter.
@@ -143,8 +137,6 @@ impl NodeConfig {
             secret: None,
             transport: Transport::default(),
             lease_ttl: Duration::from_secs(3),
-            position_timeout: Duration::from_secs(5),
-            restore_timeout: Duration::from_mins(5),
             keep_free: None,
             vote_after: Duration::from_secs(10),
             raise_after: Duration::from_mins(10),

@@ -72,11 +72,10 @@ use crate::state::capacity::Capacity;
 use crate::state::hub::Hub;
 use crate::state::metrics::MeasuredDisk;
 use crate::state::replica::Replica;
-use crate::storage::Disk;
-use crate::storage::data_dir;
 use crate::storage::free_space::{self, DirectorySpace, FreeSpace, Limits, Space};
 use crate::storage::reserve::Reserve;
 use crate::storage::writer::{Writer, WriterMode, WriterThread};
+use crate::storage::{Disk, data_dir, rocks};
 
 /// Health checks need no authentication, so their size is limited.
 const MAX_HEALTH_REQUEST_BYTES: usize = 1 << 10;
@@ -383,8 +382,6 @@ fn services(
         replica: Arc::clone(&replica),
         leases: Arc::clone(&leases),
         levels: Arc::clone(&levels),
-        position_timeout: config.position_timeout,
-        restore_timeout: config.restore_timeout,
         isolated_after: config.timings.election_max,
         hub: Arc::clone(&hub),
         started_empty,
@@ -398,10 +395,8 @@ fn services(
         started: Instant::now(),
         consensus: consensus.clone(),
         replica: Arc::clone(&replica),
-        compilers: BlockingPool::new(&limiter),
         networks: BlockingPool::new(&limiter),
         changes: Arc::default(),
-        tables: BlockingPool::new(&limiter),
         limiter,
         saving: WorkLimiter::new(),
         hub: Arc::clone(&hub),
@@ -467,7 +462,10 @@ fn spawn_monitors(node: &Arc<Observed>, peer_client: &PeerInfoClient, tasks: &Ta
     let applied = node.replica.applied();
     let capacity = node.capacity.clone();
     run(Box::pin(memory::trim_at_rest(move || (*applied.borrow(), consensus.progress().snapshot))));
-    run(Box::pin(memory::follow_limit(move |bytes| capacity.set_memory_bytes(bytes))));
+    run(Box::pin(memory::follow_limit(move |bytes| {
+        capacity.set_memory_bytes(bytes);
+        rocks::set_memory_bytes(bytes);
+    })));
     run(Box::pin(keys::follow_peers(Arc::clone(node), peer_client.clone())));
     run(Box::pin(replication::watch(Arc::clone(node))));
 }

@@ -98,10 +98,9 @@ mod tests {
         let with_input = v1::AppStartRequest { input, ..Default::default() };
         assert_eq!(exceeds("Applications/Start", with_input.encode_to_vec()), [false, false]);
 
-        let role = v1::RoleSpec { command: vec![String::new(); 4], ..Default::default() };
-        let spec = Some(v1::SessionSpec { roles: vec![role; 2], ..Default::default() });
-        let nested = v1::StartSessionRequest { spec, ..Default::default() };
-        assert_eq!(exceeds("Cluster/StartSession", nested.encode_to_vec()), [true, false]);
+        let worker = Some(v1::WorkerScope { roles: vec![String::new(); 10], ..Default::default() });
+        let nested = v1::CreateTokenRequest { worker, ..Default::default() };
+        assert_eq!(exceeds("Cluster/CreateToken", nested.encode_to_vec()), [true, false]);
     }
 
     #[test]

@@ -14,8 +14,6 @@ use rekindle_statemachine::printable;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-use crate::v1;
-
 /// Domain of our `google.rpc.ErrorInfo`.
 pub const DOMAIN: &str = "rekindle";
 /// Reason: the cluster requires authentication, and the request has no valid credential.
@@ -44,8 +42,6 @@ pub const VALUE_UNAVAILABLE: &str = "VALUE_UNAVAILABLE";
 pub const SESSION_ERASED: &str = "SESSION_ERASED";
 /// Reason: the id of a start belongs to a session with another input.
 pub const INPUT_MISMATCH: &str = "INPUT_MISMATCH";
-/// The metadata key with the index of the log entry that produced a response.
-pub const REVISION: &str = "rekindle-revision";
 
 /// Maximum length of the message of a rejected request.
 const MAX_MESSAGE_CHARS: usize = 1_000;
@@ -210,17 +206,6 @@ impl RequestError {
             _ => MAX_MESSAGE_CHARS,
         };
         printable::lines(&self.to_string(), longest)
-    }
-
-    /// The error as the response to one request of a stream.
-    pub fn to_refusal(&self) -> v1::Refusal {
-        v1::Refusal {
-            grpc_code: self.code() as i32,
-            reason: self.reason().to_owned(),
-            message: self.message(),
-            retry_after_ms: self.retry_after().map_or(0, |after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX)),
-            leader_endpoint: self.leader().map(|leader| leader.endpoint.clone()).unwrap_or_default(),
-        }
     }
 }
 
@@ -412,7 +397,6 @@ mod tests {
     fn a_not_leader_error_names_the_leader() {
         let leader = Some(LeaderHint { id: NodeId(2), endpoint: "10.0.0.2:7001".into() });
         let error = RequestError::NotLeader { leader };
-        assert_eq!(error.to_refusal().leader_endpoint, "10.0.0.2:7001");
         assert_eq!(
             verdict(&Status::from(error)),
             Verdict::NotLeader { endpoint: Some("10.0.0.2:7001".into()), retry_after: NOT_LEADER_RETRY_DELAY }

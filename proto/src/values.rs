@@ -2,8 +2,11 @@
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
+use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::blobs::{Name, Reference};
 use rekindle_statemachine::apps::limits::BLOB_BYTES;
+use rekindle_statemachine::ids::SessionKey;
+use rekindle_statemachine::saved::Blob;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -60,6 +63,14 @@ pub enum ToStore {
     /// For agents of level 11: the answer's body has the paths of the values in other clusters' directories, one per line.
     ListOthers {
         request: u64,
+    },
+    /// From level 12 on: like `Save`, for the message's body followed by a checkpoint of a stored deployment session.
+    ImportCheckpoint {
+        request: u64,
+        name: Name,
+        session: SessionKey,
+        role: RoleId,
+        blob: Blob,
     },
 }
 

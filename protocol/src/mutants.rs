@@ -10,28 +10,8 @@ pub enum Mutant {
     LineOffByOne,
     /// The stable line is one event too high.
     StableLineTooHigh,
-    /// A restarted receiver loses one message that is in transit.
-    MessageForgotten,
-    /// Rolled-back messages are not fenced, and are still accepted.
-    FencingOff,
     /// A repeated request is carried out again.
     AnswersForgotten,
-    /// A role's messages count as held by their receivers before they are.
-    AcknowledgedBeforeHeld,
-    /// The directive to run omits the roles' addresses.
-    RunWithoutAddresses,
-    /// History before a checkpoint is deleted when the checkpoint is requested, not when it is committed.
-    ForgottenBeforeApplied,
-    /// A step's result is deleted one event too early.
-    StepForgottenEarly,
-    /// Commands for an earlier session apply to the current one with the same name.
-    NameAsIdentity,
-    /// Under `durable`, an event reaches the disk before the output that precedes it is committed.
-    EventBeforeOutput,
-    /// After a rollback, an external role repeats its answer even if the question has changed.
-    AnswerToAnyQuestion,
-    /// A role that approaches a limit requests no checkpoints.
-    NoCheckpointBeforeLimit,
     /// A session fits a protocol in which one of its messages has another payload type.
     FitIgnoresPayloads,
     /// A session fits although a role that has returned has more to do.
@@ -221,23 +201,6 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// The mutants that the simulation of deployment files must detect. The tests in `agent/app-core` detect the others.
-    pub const ALL: [Mutant; 13] = [
-        Mutant::LineOffByOne,
-        Mutant::StableLineTooHigh,
-        Mutant::MessageForgotten,
-        Mutant::FencingOff,
-        Mutant::AnswersForgotten,
-        Mutant::AcknowledgedBeforeHeld,
-        Mutant::RunWithoutAddresses,
-        Mutant::ForgottenBeforeApplied,
-        Mutant::StepForgottenEarly,
-        Mutant::NameAsIdentity,
-        Mutant::EventBeforeOutput,
-        Mutant::AnswerToAnyQuestion,
-        Mutant::NoCheckpointBeforeLimit,
-    ];
-
     /// Whether this fault is injected.
     #[cfg(not(feature = "mutants"))]
     pub const fn is_injected(self) -> bool {

@@ -1,5 +1,4 @@
-//! The worker processes of both engines: starting and stopping them, their logs, and local events.
+//! Worker processes: starting and stopping them, and their logs.
 
 pub mod launcher;
-pub mod local_event;
 pub mod log;

@@ -12,6 +12,7 @@ pub(crate) mod echo;
 mod link;
 mod mask;
 mod memory;
+mod probe;
 mod process;
 mod remote;
 mod resources;
@@ -24,7 +25,7 @@ mod values;
 mod worker_logs;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -51,6 +52,7 @@ pub use self::backlog::ServiceSteps;
 use self::code::CodeStore;
 use self::delegated::Grants;
 pub(crate) use self::delegated::WorkerService;
+pub use self::probe::Probe;
 pub(crate) use self::process::{TAIL_LINES, describe_end, with_tail};
 pub(crate) use self::resources::Inventory;
 use self::store::Store;
@@ -83,9 +85,18 @@ pub(crate) struct Route {
 pub(crate) struct Apps {
     environment: Arc<Environment>,
     store: Option<Arc<Store>>,
+    probe: Option<Arc<dyn Probe>>,
     lease: Mutex<Option<Lease>>,
     draining: watch::Sender<bool>,
+    /// The agent drains for its own exit, whatever the leader directs.
+    is_exiting: AtomicBool,
     occupancy: watch::Sender<actor::Occupancy>,
+}
+
+impl std::fmt::Debug for Apps {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Apps").finish_non_exhaustive()
+    }
 }
 
 struct Lease {
@@ -110,7 +121,15 @@ impl Apps {
         let environment =
             Environment { launcher, log, limits, code, inventory, dialer, grants, disagreements, backlog };
         let (draining, occupancy) = (watch::Sender::default(), watch::Sender::default());
-        Apps { environment: Arc::new(environment), store: None, lease: Mutex::default(), draining, occupancy }
+        Apps {
+            environment: Arc::new(environment),
+            store: None,
+            probe: None,
+            lease: Mutex::default(),
+            draining,
+            is_exiting: AtomicBool::new(false),
+            occupancy,
+        }
     }
 
     pub(crate) fn with_blobs(self, blobs: Option<Blobs>) -> Self {
@@ -118,6 +137,10 @@ impl Apps {
             self.environment.code.blobs.get_or_init(|| blobs.clone());
         }
         Apps { store: blobs.map(|blobs| Arc::new(Store::new(blobs))), ..self }
+    }
+
+    pub(crate) fn with_probe(self, probe: Option<Arc<dyn Probe>>) -> Self {
+        Apps { probe, ..self }
     }
 
     pub(crate) fn worker_service(&self) -> WorkerService {
@@ -138,7 +161,7 @@ impl Apps {
         let (route, routes) = watch::channel(route);
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let roster = Roster::new(host.agent.clone(), self.environment.launcher.watch_lease());
-        let (actor, inputs) = Actor::new(
+        let (mut actor, inputs) = Actor::new(
             &host,
             &roster,
             Arc::clone(&self.environment),
@@ -146,6 +169,7 @@ impl Apps {
             tasks.clone(),
             self.occupancy.clone(),
         );
+        actor.probe.clone_from(&self.probe);
         tasks.spawn(stop.clone().run_until_cancelled_owned(actor.run(self.draining.subscribe())));
         if let Some(store) = self.store.clone() {
             tasks.spawn(stop.clone().run_until_cancelled_owned(link::values(store, routes.clone())));
@@ -194,7 +218,20 @@ impl Apps {
     }
 
     pub(crate) fn set_draining(&self, draining: bool) {
-        self.draining.send_if_modified(|known| std::mem::replace(known, draining) != draining);
+        self.draining.send_if_modified(|known| {
+            let draining = draining || self.is_exiting.load(Ordering::SeqCst);
+            std::mem::replace(known, draining) != draining
+        });
+    }
+
+    /// Drains the agent until it exits.
+    pub(crate) fn begin_exit(&self) {
+        self.is_exiting.store(true, Ordering::SeqCst);
+        self.set_draining(true);
+    }
+
+    pub(crate) fn is_exiting(&self) -> bool {
+        self.is_exiting.load(Ordering::SeqCst)
     }
 
     pub(crate) fn disagreements(&self) -> u64 {

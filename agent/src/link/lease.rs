@@ -70,11 +70,6 @@ impl Lease {
         self.last_received = Some(now);
     }
 
-    /// Whether this stream's leader has granted the lease.
-    pub(crate) fn is_granted(&self) -> bool {
-        self.asked.front().is_none_or(|(number, _)| *number > 0)
-    }
-
     /// Records that a renewal is sent now, and returns its number.
     pub(crate) fn renew(&mut self, now: Moment) -> u64 {
         self.last_number += 1;
@@ -133,9 +128,7 @@ mod tests {
         let mut lease = Lease::default();
         assert_eq!(lease.lapses_at(), None);
         lease.attached(moment(start, Duration::ZERO));
-        assert!(!lease.is_granted());
         lease.granted(0, 10_000, start + SECOND);
-        assert!(lease.is_granted());
         assert_eq!(lease.lapses_at(), Some(start + 8 * SECOND));
         assert_eq!(lease.renew(moment(start, 4 * SECOND)), 1);
         assert_eq!(lease.renew(moment(start, 5 * SECOND)), 2);
@@ -158,7 +151,6 @@ mod tests {
         lease.attached(moment(start, 3 * SECOND));
         lease.granted(1, 10_000, start + 4 * SECOND);
         assert_eq!(lease.lapses_at(), Some(start + 8 * SECOND));
-        assert!(!lease.is_granted());
         lease.granted(0, 10_000, start + 4 * SECOND);
         lease.granted(0, 10_000, start + 8 * SECOND);
         assert_eq!(lease.lapses_at(), Some(start + 11 * SECOND));

@@ -1,4 +1,4 @@
-//! A fake leader: it grants leases, records what agents send, and sends the directives that a test gives it.
+//! A fake leader: it grants leases, and records the hellos of agents.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -7,14 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::Stream;
-use rekindle_proto::payload::{decode_command, encode_order, encode_reply};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as AgentMessageKind;
 use rekindle_proto::v1::agents_server::{Agents, AgentsServer};
 use rekindle_proto::v1::node_message::Kind as NodeMessageKind;
-use rekindle_statemachine::command::{AgentReport, Command, Rejection, Reply};
-use rekindle_statemachine::effect::Order;
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -36,8 +33,6 @@ struct State {
     ttl_ms: u64,
     grants: AtomicBool,
     refuses: AtomicBool,
-    replies: AtomicBool,
-    rejects: AtomicBool,
     dead: CancellationToken,
     news: Notify,
     received: Mutex<Received>,
@@ -46,9 +41,6 @@ struct State {
 #[derive(Default)]
 struct Received {
     hellos: Vec<v1::Hello>,
-    commands: Vec<(Vec<u8>, AgentReport)>,
-    /// The directives that an agent receives when it attaches.
-    standing: Vec<Order>,
     streams: HashMap<String, mpsc::Sender<Result<v1::NodeMessage, Status>>>,
 }
 
@@ -60,7 +52,6 @@ impl Leader {
             node_id,
             ttl_ms: u64::try_from(ttl.as_millis()).unwrap(),
             grants: AtomicBool::new(true),
-            replies: AtomicBool::new(true),
             ..State::default()
         });
         let service = AgentsServer::new(Service(Arc::clone(&state)));
@@ -80,56 +71,23 @@ impl Leader {
         self.state.refuses.store(refuses, Ordering::SeqCst);
     }
 
-    /// Sets whether commands are answered.
-    pub(crate) fn reply(&self, replies: bool) {
-        self.state.replies.store(replies, Ordering::SeqCst);
-    }
-
-    /// Sets whether commands are rejected.
-    pub(crate) fn reject(&self, rejects: bool) {
-        self.state.rejects.store(rejects, Ordering::SeqCst);
-    }
-
     /// Simulates a crash: all streams break, and no new ones are accepted.
     pub(crate) fn die(&self) {
         self.state.dead.cancel();
         self.state.received.lock().unwrap().streams.clear();
     }
 
-    /// Sends a directive once the agent is attached. It is split into chunks, as large directives are.
-    pub(crate) async fn order(&self, agent: &str, order: &Order) {
-        let mut whole = encode_order(order);
-        let mut begin = std::mem::take(&mut whole.order);
-        let order = begin.split_off(begin.len() / 2);
-        for kind in [
-            NodeMessageKind::Begun(v1::BegunOrder { order: begin }),
-            NodeMessageKind::Order(v1::AgentOrder { order, ..whole }),
-        ] {
-            self.say(agent, v1::NodeMessage { kind: Some(kind) }).await;
-        }
-    }
-
-    /// Sets the directives that agents receive when they attach.
-    pub(crate) fn stand(&self, orders: Vec<Order>) {
-        self.state.received.lock().unwrap().standing = orders;
-    }
-
     pub(crate) async fn dismiss(&self, agent: &str) {
         let kind = Some(NodeMessageKind::Dismissed(v1::Dismissed {
             reason: "the test says so".to_owned(),
             superseded_by: None,
-            disk_is_older: false,
         }));
         self.say(agent, v1::NodeMessage { kind }).await;
     }
 
     pub(crate) async fn supersede(&self, agent: &str, address: &str) {
         let superseded_by = Some(v1::Successor { instance: 1, address: address.to_owned() });
-        let kind = Some(NodeMessageKind::Dismissed(v1::Dismissed {
-            reason: String::new(),
-            superseded_by,
-            disk_is_older: false,
-        }));
+        let kind = Some(NodeMessageKind::Dismissed(v1::Dismissed { reason: String::new(), superseded_by }));
         self.say(agent, v1::NodeMessage { kind }).await;
     }
 
@@ -148,21 +106,6 @@ impl Leader {
         self.wait(|received| received.hellos.iter().filter(|hello| hello.agent == agent).nth(number).cloned()).await
     }
 
-    /// Takes the first command that `wanted` accepts, with its request id.
-    pub(crate) async fn command<T>(&self, wanted: impl Fn(&AgentReport) -> Option<T>) -> (Vec<u8>, T) {
-        self.wait(|received| {
-            let (at, found) =
-                received.commands.iter().enumerate().find_map(|(at, (_, command))| Some((at, wanted(command)?)))?;
-            Some((received.commands.remove(at).0, found))
-        })
-        .await
-    }
-
-    /// Commands that the test has not consumed.
-    pub(crate) fn untaken(&self) -> Vec<AgentReport> {
-        self.state.received.lock().unwrap().commands.iter().map(|(_, command)| command.clone()).collect()
-    }
-
     async fn wait<T>(&self, mut look: impl FnMut(&mut Received) -> Option<T>) -> T {
         let found = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
@@ -173,7 +116,7 @@ impl Leader {
                 news.await;
             }
         });
-        found.await.unwrap_or_else(|_| panic!("it does not happen; heard {:#?}", self.untaken()))
+        found.await.expect("a message in time")
     }
 }
 
@@ -203,7 +146,7 @@ impl Agents for Service {
                 if state.refuses.load(Ordering::SeqCst) {
                     drop(say.send(Err(RequestError::invalid("the test says no").into())).await);
                 }
-                for answer in state.hear(message, &say) {
+                if let Some(answer) = state.hear(message, &say) {
                     drop(say.send(Ok(v1::NodeMessage { kind: Some(answer) })).await);
                 }
                 state.news.notify_waiters();
@@ -218,51 +161,19 @@ impl State {
         &self,
         message: v1::AgentMessage,
         say: &mpsc::Sender<Result<v1::NodeMessage, Status>>,
-    ) -> Vec<NodeMessageKind> {
-        let mut received = self.received.lock().unwrap();
-        let outstanding = u32::try_from(received.standing.len()).unwrap();
-        let granted = |number| {
-            NodeMessageKind::Granted(v1::Granted {
-                number,
-                ttl_ms: self.ttl_ms,
-                node_id: self.node_id,
-                outstanding,
-                settled: true,
-                forgotten: Vec::new(),
-                cluster: vec![1; 16],
-                members: Vec::new(),
-                agent_keys: Vec::new(),
-            })
-        };
-        match message.kind.unwrap() {
+    ) -> Option<NodeMessageKind> {
+        let number = match message.kind.unwrap() {
             AgentMessageKind::Hello(hello) => {
+                let mut received = self.received.lock().unwrap();
                 received.streams.insert(hello.agent.clone(), say.clone());
                 received.hellos.push(hello);
-                if self.refuses.load(Ordering::SeqCst) {
-                    return vec![];
-                }
-                let orders = received.standing.iter().map(|order| NodeMessageKind::Order(encode_order(order)));
-                let answers = std::iter::once(granted(0)).chain(orders);
-                if self.grants.load(Ordering::SeqCst) { answers.collect() } else { vec![] }
+                0
             }
-            AgentMessageKind::Renew(renew) => {
-                if self.grants.load(Ordering::SeqCst) {
-                    vec![granted(renew.number)]
-                } else {
-                    vec![]
-                }
-            }
-            AgentMessageKind::Description(_) | AgentMessageKind::Logs(_) => vec![],
-            AgentMessageKind::Command(command) => {
-                let Ok(Command::Report(report)) = decode_command(&command.command) else { panic!("not a report") };
-                received.commands.push((command.request_id.clone(), report));
-                let no = || Reply::Rejected(Rejection::Invalid("the test says so".into()));
-                let rejects = self.rejects.load(Ordering::SeqCst);
-                let reply = encode_reply(&if rejects { no() } else { Reply::Done });
-                let answers = self.replies.load(Ordering::SeqCst);
-                let answer = NodeMessageKind::Reply(v1::AgentReply { request_id: command.request_id, reply });
-                if answers { vec![answer] } else { vec![] }
-            }
-        }
+            AgentMessageKind::Renew(renew) => renew.number,
+        };
+        let granted =
+            v1::Granted { number, ttl_ms: self.ttl_ms, node_id: self.node_id, cluster: vec![1; 16], ..<_>::default() };
+        let grants = self.grants.load(Ordering::SeqCst) && !self.refuses.load(Ordering::SeqCst);
+        grants.then_some(NodeMessageKind::Granted(granted))
     }
 }

@@ -1,18 +1,10 @@
-//! Tests of the agent with real worker processes and a scripted leader.
+//! Tests of the agent with a scripted leader. `cli/tests/it/operations/leases.rs` tests what a lease means for workers.
 
 #![allow(clippy::unwrap_used, clippy::missing_panics_doc)]
 
-mod channels;
-mod failures;
-mod forged;
 mod host;
 mod leader;
 mod link;
-mod logs;
-mod recoveries;
-mod recovery;
-mod sessions;
-mod standby;
 
 /// This test binary doubles as the agents' keeper.
 #[test]
@@ -20,7 +12,3 @@ mod standby;
 fn is_the_keeper() {
     rekindle_keeper::run().expect("a keeper");
 }
-
-#[allow(dead_code, reason = "shared with the unit tests")]
-#[path = "../../deployment/core/src/session/testing.rs"]
-mod plan;

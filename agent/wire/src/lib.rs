@@ -1,4 +1,4 @@
-//! The formats in which an agent talks to its workers, and the limits that both engines share. It has no I/O.
+//! The formats in which an agent talks to its workers, and its limits. It has no I/O.
 
 pub mod draws;
 pub mod frames;

@@ -2,29 +2,23 @@
 //!
 //! * [`deployment`], [`protocols`], [`parse`]: reading deployment files, protocol files and the values in them.
 //! * [`apps`]: app files, code bundles, and app sessions as JSON.
-//! * [`start`], [`snapshot`], [`external_role`]: starting a session, from the beginning or from a snapshot.
-//! * [`watch`], [`logs`], [`outputs`]: following a session's events, worker logs and outputs.
+//! * [`import`]: continuing a deployment session of an earlier release.
+//! * [`changes`]: the lines of a watch of many sessions.
 //! * [`preflight`]: checking that a deployment's workers can start on this machine.
-//! * [`recovery_cost`]: comparing a recovery with fixed restart strategies.
-//! * [`views`]: the JSON representations of the cluster and its sessions.
+//! * [`views`]: the JSON representations of the cluster and its agents.
 //! * [`families`]: showing the members of a role family as one.
 //! * [`terminal`], [`exit`], [`runtime`]: output, error reports and signal handling for command-line programs.
 
 pub mod apps;
+pub mod changes;
 pub mod deployment;
 pub mod exit;
-pub mod external_role;
 pub mod families;
+pub mod import;
 mod job_directory;
-pub mod logs;
-pub mod outputs;
 pub mod parse;
 pub mod preflight;
 pub mod protocols;
-pub mod recovery_cost;
 pub mod runtime;
-pub mod snapshot;
-pub mod start;
 pub mod terminal;
 pub mod views;
-pub mod watch;

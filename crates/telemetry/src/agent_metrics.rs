@@ -26,15 +26,10 @@ pub struct Counters(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     registry: Registry,
-    workers_started: Counter,
     leader_changes: Counter,
     suspended: Counter,
     leases_lost: Counter,
-    reports_refused: Counter,
     holds_lease: Gauge,
-    roles: Level,
-    kept_bytes: Level,
-    fenced: Counter,
     disagreements: Counter,
     steps_waiting: Family<[(&'static str, String); 2], Level>,
     step_demand: Family<[(&'static str, String); 2], Level>,
@@ -45,18 +40,11 @@ impl Default for Counters {
     fn default() -> Self {
         let mut inner = Inner { registry: Registry::with_prefix("rekindle_agent"), ..Inner::default() };
         let registry = &mut inner.registry;
-        registry.register("workers_started", "Worker processes that were started", inner.workers_started.clone());
         registry.register("leader_changes", "Leader changes that the agent observed", inner.leader_changes.clone());
         let help = "Times that all workers were frozen because no leader renewed the lease";
         registry.register("suspended", help, inner.suspended.clone());
         registry.register("leases_lost", "Times that its lease expired", inner.leases_lost.clone());
-        let help = "Reports that the cluster rejected permanently";
-        registry.register("reports_refused", help, inner.reports_refused.clone());
         registry.register("holds_lease", "1 while its workers may run", inner.holds_lease.clone());
-        registry.register("roles", "Roles that it runs", inner.roles.clone());
-        registry.register("kept_bytes", "Bytes of messages retained for its roles", inner.kept_bytes.clone());
-        let help = "Messages that arrived after a recovery had rolled them back";
-        registry.register("messages_fenced", help, inner.fenced.clone());
         let help = "Copies of replicated roles that were outvoted";
         registry.register("disagreements", help, inner.disagreements.clone());
         let help = "Steps that wait for a place in an attached worker";
@@ -77,11 +65,7 @@ impl Counters {
         loop {
             let earlier = std::mem::replace(&mut steps, agent.service_steps());
             self.show_steps(&earlier, &steps);
-            let stats = agent.stats().await;
-            self.0.roles.set(stats.roles);
-            self.0.kept_bytes.set(stats.kept_bytes);
-            self.0.fenced.inc_by(stats.fenced.saturating_sub(self.0.fenced.get()));
-            self.0.disagreements.inc_by(stats.disagreements.saturating_sub(self.0.disagreements.get()));
+            self.0.disagreements.inc_by(agent.disagreements().saturating_sub(self.0.disagreements.get()));
             tokio::time::sleep(REFRESH_INTERVAL).await;
         }
     }
@@ -101,13 +85,6 @@ impl Counters {
     pub fn count(&self, event: &LocalEvent) {
         let counters = &*self.0;
         match event {
-            LocalEvent::WorkerStarted { .. } => {
-                counters.workers_started.inc();
-            }
-            LocalEvent::WorkerCrashedByFault { .. } => {}
-            LocalEvent::ReportRefused { .. } => {
-                counters.reports_refused.inc();
-            }
             LocalEvent::LeaderChanged { .. } => {
                 counters.leader_changes.inc();
                 // The first leader since the start, or since the lease was lost, grants a new lease.

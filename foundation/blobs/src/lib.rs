@@ -1,9 +1,9 @@
 //! The blob store, a directory or S3 bucket, for checkpoints and values that are too large for the log.
 //!
-//! A blob is named `CLUSTER/SESSION/GENERATION/ROLE/PROCESS-NUMBER-POSITION`, so its name identifies its owner.
+//! A checkpoint of a stored deployment session is named `CLUSTER/SESSION/GENERATION/ROLE/PROCESS-NUMBER-POSITION`, so its name identifies its owner.
 //!
 //! Invariants
-//! * a blob is complete and synced before the cluster learns of it, unless a session starts from it;
+//! * a blob is complete and synced before the cluster learns of it;
 //! * data given to a worker has the hash that the cluster recorded;
 //! * names are never reused, so garbage stays garbage;
 //! * a cluster overwrites no blob, and deletes only in its own directories, so clusters can share a store;
@@ -24,40 +24,34 @@ mod tests;
 mod values;
 
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use rekindle_files::{Links, blocking, ignore_missing};
-use rekindle_net::backoff::Backoff;
 use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::blobs::Name;
+use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::{SessionKey, StoreId};
-use rekindle_statemachine::saved::{Blob, BlobName, Content, SaveError, Source};
+use rekindle_statemachine::import::CHECKPOINT;
+use rekindle_statemachine::saved::Blob;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, watch};
 
 use copy::{ContentDigest, CopyError, copy};
 use directory::Directory;
 use errors::describe;
-use janitor::CleanupQueue;
 pub use janitor::Janitor;
 pub use portable::{BlobError, BlobOwner, BlobStore};
 use s3::Bucket;
 
-/// Attempts at a transfer before its failure is reported.
-const MAX_ATTEMPTS: usize = 6;
-/// Delay before the first retry.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum number of application values that are written or read at a time.
 const MAX_CONCURRENT_TRANSFERS: usize = 8;
 
 /// The directory name for clusters that have no identity.
 const UNNAMED_CLUSTER: &str = "unnamed";
 
-/// A stream of bytes.
 /// Selects directories by their names.
 type Filter<'a> = dyn Fn(&str) -> bool + Sync + 'a;
+/// A stream of bytes.
 type Reader = Box<dyn AsyncRead + Send + Unpin>;
 
 /// The blob store of an agent. Clones share it.
@@ -69,10 +63,7 @@ struct Shared {
     /// The store's URL, as configured.
     url: String,
     backend: Backend,
-    /// The directory into which blobs are fetched as files for workers.
-    fetched: PathBuf,
     cluster: OnceLock<String>,
-    cleanup: CleanupQueue,
     transfers: Semaphore,
     keys: keys::Keys,
     /// Whether this process has begun to write a value of an app.
@@ -96,49 +87,22 @@ pub enum FetchError {
     Failed(String),
 }
 
-/// A file that was fetched for a worker. It is deleted soon after this value is dropped.
-#[derive(Debug)]
-pub struct FetchedFile {
-    pub path: PathBuf,
-}
-
-impl Drop for FetchedFile {
-    fn drop(&mut self) {
-        let path = std::mem::take(&mut self.path);
-        // The worker may have moved the file. Files left at exit are deleted at the agent's next start.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn_blocking(|| std::fs::remove_file(path));
-        }
-    }
-}
-
 /// The name of a cluster's directory, derived from its identity.
 fn cluster_directory(cluster: &[u8]) -> String {
     if cluster.is_empty() { UNNAMED_CLUSTER.to_owned() } else { hex::encode(cluster) }
 }
 
 impl Blobs {
-    /// Opens the store at `url`: `file:///DIRECTORY` or `s3://BUCKET/PREFIX`. Files for workers go to `fetched`, which
-    /// is emptied.
-    pub fn open(url: &str, fetched: PathBuf) -> Result<Self, String> {
-        Self::at(Backend::open(url)?, url, fetched)
+    /// Opens the store at `url`: `file:///DIRECTORY` or `s3://BUCKET/PREFIX`.
+    pub fn open(url: &str) -> Result<Self, String> {
+        Ok(Self::new(Backend::open(url)?, url))
     }
 
-    fn at(backend: Backend, url: &str, fetched: PathBuf) -> Result<Self, String> {
-        let removed = ignore_missing(std::fs::remove_dir_all(&fetched));
-        let emptied = removed.and_then(|()| rekindle_files::ensure_private_dir(&fetched, &[], Links::Refused));
-        emptied.map_err(|error| format!("{}: {error}", fetched.display()))?;
-        Ok(Self::new(backend, url, fetched))
-    }
-
-    fn new(backend: Backend, url: &str, fetched: PathBuf) -> Self {
-        let (cluster, cleanup) = (OnceLock::new(), CleanupQueue::default());
+    fn new(backend: Backend, url: &str) -> Self {
         Blobs(Arc::new(Shared {
             url: url.to_owned(),
             backend,
-            fetched,
-            cluster,
-            cleanup,
+            cluster: OnceLock::new(),
             transfers: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
             keys: keys::Keys::default(),
             has_written: watch::Sender::new(false),
@@ -155,75 +119,17 @@ impl Blobs {
         self.0.cluster.get_or_init(|| cluster_directory(cluster));
     }
 
-    /// Saves a blob. It is durable when this returns.
-    pub async fn save(
+    /// Copies a checkpoint of a stored deployment session to a new value that begins with `head`, and returns its reference.
+    pub async fn import_checkpoint(
         &self,
-        session: &SessionKey,
-        role: RoleId,
-        name: BlobName,
-        source: &Source,
-        limit: u64,
-    ) -> Result<Blob, SaveError> {
-        let failed = |error: io::Error| SaveError::Failed(format!("{}: {}", self.0.url, describe(&error)));
-        let store = self.0.backend.id().await.map_err(failed)?;
-        let (from, content): (Reader, Content) = match source {
-            Source::Json(text) => (Box::new(io::Cursor::new(Arc::<[u8]>::from(Arc::clone(text)))), Content::Json),
-            Source::File(path) => {
-                let refused = |error| SaveError::Refused(format!("the file {}: {error}", path.display()));
-                let file = open(path).await.map_err(refused)?;
-                (Box::new(file), Content::File)
-            }
-        };
-        let path = format!("{}/{name}", self.role_path(session, role));
-        match self.write(&path, from, limit).await {
-            Ok(ContentDigest { bytes, hash }) => Ok(Blob { store, name, bytes, hash, content }),
-            Err(CopyError::TooLong) => Err(SaveError::Refused(format!("a checkpoint of more than {limit} bytes"))),
-            Err(CopyError::From(error)) => {
-                Err(SaveError::Refused(format!("a checkpoint that cannot be read: {error}")))
-            }
-            Err(CopyError::To(error)) => Err(failed(error)),
-        }
-    }
-
-    /// Like [`Blobs::save`], but retries for a while if the store fails.
-    pub async fn save_with_retries(
-        &self,
-        session: &SessionKey,
-        role: RoleId,
-        name: BlobName,
-        source: &Source,
-        limit: u64,
-    ) -> Result<Blob, SaveError> {
-        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
-        for _ in 1..MAX_ATTEMPTS {
-            match self.save(session, role, name, source, limit).await {
-                Err(SaveError::Failed(reason)) => {
-                    tracing::debug!(session = %session.0, %name, reason, "cannot save a checkpoint yet");
-                    tokio::time::sleep(backoff.next_wait()).await;
-                }
-                outcome => return outcome,
-            }
-        }
-        self.save(session, role, name, source, limit).await
-    }
-
-    /// The text of a blob.
-    pub async fn text(&self, session: &SessionKey, role: RoleId, blob: &Blob) -> Result<String, FetchError> {
-        let mut bytes = Vec::new();
-        self.fetch(session, role, blob, &mut bytes).await?;
-        String::from_utf8(bytes).map_err(|_| FetchError::Lost("it is not text".to_owned()))
-    }
-
-    /// The file of a blob, for a worker.
-    pub async fn file(&self, session: &SessionKey, role: RoleId, blob: &Blob) -> Result<FetchedFile, FetchError> {
-        let path = self.0.fetched.join(format!("{}-{}-{}-{:x}", session.0, role.0, blob.name, rand::random::<u32>()));
-        let failed = |error| FetchError::Failed(format!("{}: {error}", path.display()));
-        let new = path.clone();
-        let file = blocking(move || rekindle_files::create_new(&new)).await.map_err(failed)?;
-        let fetched = FetchedFile { path: path.clone() };
-        let mut file = tokio::fs::File::from_std(file);
-        self.fetch(session, role, blob, &mut file).await?;
-        Ok(fetched)
+        name: Name,
+        head: &[u8],
+        (session, role): (&SessionKey, RoleId),
+        blob: &Blob,
+    ) -> Result<Payload, String> {
+        let mut content = head.to_vec();
+        self.fetch(session, role, blob, &mut content).await.map_err(|error| BlobError::from(error).to_string())?;
+        self.save_value(name, &Payload { content_type: CHECKPOINT.to_owned(), data: content.into() }).await
     }
 
     async fn fetch(
@@ -258,10 +164,6 @@ impl Blobs {
             Err(error) => FetchError::Failed(format!("{url}: {}", describe(&error))),
             Ok(id) if id != blob.store => {
                 FetchError::Elsewhere(format!("its checkpoint is in a different blob store than {url}"))
-            }
-            Ok(_) if blob.name.is_initial() => {
-                let who = "the command with `--from` uploads it, and can be run again";
-                FetchError::Failed(format!("its initial state is not in {url} yet: {who}"))
             }
             Ok(_) => FetchError::Lost(missing),
         }
@@ -359,9 +261,4 @@ impl Backend {
     async fn clear(&self, path: &str) -> io::Result<()> {
         forward!(self, clear(path))
     }
-}
-
-async fn open(path: &Path) -> io::Result<tokio::fs::File> {
-    let path = path.to_owned();
-    blocking(move || rekindle_files::open(&path, Links::Refused)).await.map(tokio::fs::File::from_std)
 }

@@ -1,7 +1,7 @@
-//! Blob store access for clients: exports states for a snapshot, and imports them for a session that starts from one.
+//! Blob store access for clients: copies blobs into a backup, and back into a store.
 
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use rekindle_net::encryption::{FRAME_BYTES, FileReader};
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::blobs::Reference;
 use rekindle_statemachine::ids::{Generation, SessionId, StoreId};
-use rekindle_statemachine::saved::{Blob, SaveError, Source};
+use rekindle_statemachine::saved::Blob;
 use tokio_util::io::StreamReader;
 
 use super::copy::{ContentDigest, CopyError};
@@ -76,8 +76,7 @@ impl BlobStore {
     }
 
     fn at(backend: Backend, url: &str) -> Self {
-        // Nothing is fetched for workers.
-        BlobStore { blobs: Blobs::new(backend, url, PathBuf::new()), hold: Mutex::default() }
+        BlobStore { blobs: Blobs::new(backend, url), hold: Mutex::default() }
     }
 
     /// Keeps agents from deleting blobs until [`BlobStore::release`], or for 15 minutes. Call it again to extend that.
@@ -170,15 +169,5 @@ impl BlobStore {
     pub async fn read_value(&self, cluster: &[u8], reference: &Reference) -> Result<Vec<u8>, BlobError> {
         self.blobs.set_cluster(cluster);
         Ok(self.blobs.read_value(reference).await?)
-    }
-
-    /// Copies a file to where the cluster expects this blob. Readers verify its hash.
-    pub async fn import_blob(&self, owner: &BlobOwner, blob: &Blob, from: &Path) -> Result<(), BlobError> {
-        self.blobs.set_cluster(&owner.cluster);
-        let source = Source::File(from.to_owned());
-        match self.blobs.save_with_retries(&owner.session, owner.role, blob.name, &source, blob.bytes).await {
-            Ok(_) => Ok(()),
-            Err(SaveError::Refused(reason) | SaveError::Failed(reason)) => Err(BlobError::Failed(reason)),
-        }
     }
 }

@@ -6,17 +6,18 @@ use std::collections::HashMap;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rekindle_proto::v1;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
-use rekindle_statemachine::saved::BlobCleanup;
+use rekindle_statemachine::saved::{BlobName, Content};
 use tempfile::TempDir;
 
 use super::*;
 
 const ROLE: RoleId = RoleId(2);
+const MAX_BYTES: u64 = 25 << 20;
 
 fn session(name: &str) -> SessionKey {
     (SessionId(name.to_owned()), Generation(7))
@@ -26,27 +27,39 @@ fn name(number: u64) -> BlobName {
     BlobName { incarnation: Incarnation(1), number, position: 10 * number }
 }
 
-fn json(bytes: usize) -> Source {
-    Source::Json(format!("\"{}\"", "x".repeat(bytes - 2)).into())
+impl Blobs {
+    /// Writes a checkpoint of this size as releases up to 0.8.0 did.
+    async fn save(&self, session: &SessionKey, name: BlobName, bytes: usize) -> Result<Blob, String> {
+        let failed = |error: io::Error| format!("{}: {}", self.0.url, describe(&error));
+        let store = self.0.backend.id().await.map_err(failed)?;
+        let path = format!("{}/{name}", self.role_path(session, ROLE));
+        match self.write(&path, Box::new(io::Cursor::new(vec![b'x'; bytes])), MAX_BYTES).await {
+            Ok(ContentDigest { bytes, hash }) => Ok(Blob { store, name, bytes, hash, content: Content::Json }),
+            Err(CopyError::From(error) | CopyError::To(error)) => Err(failed(error)),
+            Err(CopyError::TooLong) => Err("too long".to_owned()),
+        }
+    }
+
+    async fn text(&self, session: &SessionKey, role: RoleId, blob: &Blob) -> Result<Vec<u8>, FetchError> {
+        let mut bytes = Vec::new();
+        self.fetch(session, role, blob, &mut bytes).await.map(|()| bytes)
+    }
 }
 
 /// Returns a store in a directory, and its path.
 fn in_directory(folder: &TempDir) -> (Blobs, PathBuf) {
     let root = folder.path().join("blobs");
-    let blobs = Blobs::open(&format!("file://{}", root.display()), folder.path().join("fetched")).expect("a store");
+    let blobs = Blobs::open(&format!("file://{}", root.display())).expect("a store");
     blobs.set_cluster(&[0xab; 2]);
     (blobs, root)
 }
 
-async fn keeps_what_it_is_given(blobs: &Blobs, folder: &Path) {
+async fn keeps_what_it_is_given(blobs: &Blobs) {
     let s1 = session("s1");
     // A small blob, and one large enough for a multipart upload.
     for (number, bytes) in [(1, 2), (2, 25 << 20)] {
-        let source = json(bytes);
-        let saved = blobs.save(&s1, ROLE, name(number), &source, 1 << 30).await.expect("saved");
-        assert_eq!((saved.bytes, saved.content), (bytes as u64, Content::Json));
-        let text = blobs.text(&s1, ROLE, &saved).await.expect("it is there");
-        assert!(source == Source::Json(text.into()), "another text");
+        let saved = blobs.save(&s1, name(number), bytes).await.expect("saved");
+        assert!(blobs.text(&s1, ROLE, &saved).await.expect("it is there") == vec![b'x'; bytes], "another text");
         assert!(matches!(blobs.text(&s1, RoleId(1), &saved).await, Err(FetchError::Lost(_))), "that is another role");
         let other = Blob { hash: [0; 32], ..saved };
         assert!(matches!(blobs.text(&s1, ROLE, &other).await, Err(FetchError::Lost(why)) if why.ends_with("damaged")));
@@ -54,39 +67,19 @@ async fn keeps_what_it_is_given(blobs: &Blobs, folder: &Path) {
         blobs.text(&s1, ROLE, &elsewhere).await.expect("a copy from another store has the right hash");
         assert!(matches!(blobs.text(&s1, RoleId(1), &elsewhere).await, Err(FetchError::Elsewhere(_))));
     }
-    let file = folder.join("state");
-    fs::write(&file, vec![7; 12 << 20]).expect("writable");
-    let source = Source::File(file.clone());
-    let saved = blobs.save(&s1, ROLE, name(3), &source, 1 << 30).await.expect("saved");
-    let fetched = blobs.file(&s1, ROLE, &saved).await.expect("it is there");
-    assert!(fs::read(&fetched.path).expect("it is there") == vec![7; 12 << 20], "another file");
-    let path = fetched.path.clone();
-    drop(fetched);
-    let gone = async {
-        while path.exists() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_mins(1), gone).await.expect("it goes with its process");
-    for (source, why) in [(source, "more than 1024 bytes"), (Source::File(folder.join("none")), "No such file")] {
-        match blobs.save(&s1, ROLE, name(4), &source, 1 << 10).await {
-            Err(SaveError::Refused(what)) => assert!(what.contains(why), "{what}"),
-            other => panic!("{other:?}"),
-        }
-    }
+    assert_eq!(blobs.save(&s1, name(4), 26 << 20).await, Err("too long".to_owned()));
 }
 
 async fn removes_what_nobody_needs(blobs: &Blobs) {
     let s2 = session("s2");
     for number in 1..=4 {
-        blobs.save(&s2, ROLE, name(number), &json(9), 1 << 10).await.expect("saved");
+        blobs.save(&s2, name(number), 9).await.expect("saved");
     }
     let path = blobs.role_path(&s2, ROLE);
-    let blob_cleanup = BlobCleanup { incarnation: Incarnation(1), stable: 20, known: vec![name(3)] };
-    blobs.delete_obsolete(&path, &blob_cleanup).await.expect("removed");
+    blobs.0.backend.remove(&format!("{path}/1-2-20")).await.expect("removed");
     let mut left = blobs.0.backend.list(&path).await.expect("a list");
     left.sort();
-    assert_eq!(left, ["1-3-30", "1-4-40"]);
+    assert_eq!(left, ["1-1-10", "1-3-30", "1-4-40"]);
     assert!(blobs.0.backend.list(blobs.cluster_path()).await.expect("a list").contains(&"s2".to_owned()));
     blobs.0.backend.clear(&blobs.session_path(&s2)).await.expect("removed");
     assert!(blobs.0.backend.list(&path).await.expect("a list").is_empty());
@@ -96,7 +89,7 @@ async fn removes_what_nobody_needs(blobs: &Blobs) {
 async fn a_directory_is_a_store() {
     let folder = tempfile::tempdir().expect("a folder");
     let (blobs, _) = in_directory(&folder);
-    keeps_what_it_is_given(&blobs, folder.path()).await;
+    keeps_what_it_is_given(&blobs).await;
     removes_what_nobody_needs(&blobs).await;
 }
 
@@ -104,7 +97,7 @@ async fn a_directory_is_a_store() {
 async fn a_store_that_cannot_be_listed_counts_as_held() {
     let folder = tempfile::tempdir().expect("a directory");
     let (blobs, root) = in_directory(&folder);
-    blobs.save(&session("s1"), ROLE, name(1), &json(2), 2).await.expect("saved");
+    blobs.save(&session("s1"), name(1), 2).await.expect("saved");
     assert!(!blobs.is_held().await);
     fs::remove_dir_all(&root).expect("removed");
     fs::write(&root, "").expect("writable");
@@ -116,7 +109,7 @@ async fn a_missing_blob_is_lost_only_if_the_store_is_the_same() {
     let folder = tempfile::tempdir().expect("a folder");
     let (blobs, root) = in_directory(&folder);
     let s1 = session("s1");
-    let saved = blobs.save(&s1, ROLE, name(1), &json(9), 1 << 10).await.expect("saved");
+    let saved = blobs.save(&s1, name(1), 9).await.expect("saved");
     let file = root.join("abab/s1/7/2/1-1-10");
     fs::write(&file, "\"xxxxxxy\"").expect("it is there, and writable");
     assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(FetchError::Lost(why)) if why.ends_with("is damaged")));
@@ -126,47 +119,9 @@ async fn a_missing_blob_is_lost_only_if_the_store_is_the_same() {
     fs::rename(&root, folder.path().join("elsewhere")).expect("it is there");
     fs::create_dir(&root).expect("a folder");
     assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(FetchError::Failed(_))));
-    assert!(matches!(blobs.save(&s1, ROLE, name(2), &json(9), 1 << 10).await, Err(SaveError::Failed(_))));
+    assert!(blobs.save(&s1, name(2), 9).await.is_err());
     let (another, _) = in_directory(&folder);
     assert!(matches!(another.text(&s1, ROLE, &saved).await, Err(FetchError::Elsewhere(_))));
-}
-
-#[tokio::test]
-async fn a_partial_blob_of_a_killed_agent_is_garbage_collected() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (blobs, root) = in_directory(&folder);
-    blobs.save(&session("s1"), ROLE, name(1), &json(9), 1 << 10).await.expect("saved");
-    let at = root.join("abab/s1/7/2");
-    fs::write(at.join("1-2-20.part"), "half").expect("writable");
-    let blob_cleanup = BlobCleanup { incarnation: Incarnation(2), stable: 10, known: vec![name(1)] };
-    blobs.delete_obsolete("abab/s1/7/2", &blob_cleanup).await.expect("removed");
-    let left: Vec<_> = fs::read_dir(at).expect("a folder").map(|entry| entry.expect("an entry").file_name()).collect();
-    assert_eq!(left, ["1-1-10"]);
-}
-
-/// The role's current agent uses another store, and deletes nothing in this one.
-#[tokio::test]
-async fn blobs_left_on_a_former_host_are_deleted_once_the_stable_line_passes_them() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (blobs, root) = in_directory(&folder);
-    for number in 1..=4 {
-        blobs.save(&session("s1"), ROLE, name(number), &json(9), 1 << 10).await.expect("saved");
-    }
-    let left = || -> Vec<_> {
-        let entries = fs::read_dir(root.join("abab/s1/7/2")).expect("a folder");
-        let mut names: Vec<_> = entries.map(|entry| entry.expect("an entry").file_name()).collect();
-        names.sort();
-        names
-    };
-    let mut role = v1::Role { incarnation: 1, checkpoints: vec![20, 30], stable_position: 20, ..v1::Role::default() };
-    blobs.delete_obsolete_for_role("abab/s1/7/2", &role).await.expect("removed");
-    assert_eq!(left(), ["1-2-20", "1-3-30", "1-4-40"], "the cluster may hear of the last one yet");
-    (role.incarnation, role.checkpoints, role.stable_position) = (2, vec![30, 50], 30);
-    blobs.delete_obsolete_for_role("abab/s1/7/2", &role).await.expect("removed");
-    assert_eq!(left(), ["1-3-30"]);
-    (role.checkpoints, role.stable_position) = (vec![50], 50);
-    blobs.delete_obsolete_for_role("abab/s1/7/2", &role).await.expect("removed");
-    assert!(left().is_empty());
 }
 
 /// Settings with which every request goes to this endpoint, whatever proxy the environment names.
@@ -227,11 +182,10 @@ async fn s3_is_a_store() {
         return rekindle_testkit::skip("there is no `moto_server` to test S3 with");
     };
     let service = s3_variables(&format!("http://127.0.0.1:{}", server.port));
-    let folder = tempfile::tempdir().expect("a folder");
     let url = "s3://checkpoints/below/here";
     let backend = Backend::Bucket(Bucket::with(service, url).expect("a bucket"));
-    let blobs = Blobs::at(backend, url, folder.path().join("fetched")).expect("a store");
+    let blobs = Blobs::new(backend, url);
     blobs.set_cluster(&[1; 16]);
-    keeps_what_it_is_given(&blobs, folder.path()).await;
+    keeps_what_it_is_given(&blobs).await;
     removes_what_nobody_needs(&blobs).await;
 }

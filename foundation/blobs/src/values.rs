@@ -11,17 +11,20 @@ use bytes::Bytes;
 use rekindle_net::backoff::Backoff;
 use rekindle_net::encryption;
 use rekindle_statemachine::apps::blobs::{Name, Reference, value_directory};
-use rekindle_statemachine::apps::limits::BLOB_BYTES;
+use rekindle_statemachine::apps::limits::FILE_CHECKPOINT_BYTES;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::StoreId;
 use tokio::time::{Instant, sleep};
 
 use super::copy::{ContentDigest, CopyError, copy};
 use super::keys::Locked;
-use super::{
-    Backend, Blobs, FetchError, INITIAL_BACKOFF, MAX_ATTEMPTS, MAX_BACKOFF, Reader, UNNAMED_CLUSTER, describe,
-};
+use super::{Backend, Blobs, FetchError, Reader, UNNAMED_CLUSTER, describe};
 
+/// Attempts at a transfer before its failure is reported.
+const MAX_ATTEMPTS: usize = 6;
+/// Delay before the first retry.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Suffix of the file that an interrupted write leaves behind.
 const PARTIAL_SUFFIX: &str = ".part";
 /// An empty object that keeps a cluster's directory in a bucket after its last value is gone.
@@ -51,7 +54,7 @@ impl Blobs {
                     let (cluster, content_type) = (self.cluster_path().to_owned(), value.content_type.clone());
                     return Ok(Reference { cluster, name, content_type, bytes, hash }.payload());
                 }
-                Err(CopyError::TooLong) => return Err(format!("a value has at most {BLOB_BYTES} bytes")),
+                Err(CopyError::TooLong) => return Err(format!("a value has at most {FILE_CHECKPOINT_BYTES} bytes")),
                 Err(_) if attempts.next().is_some() => sleep(backoff.next_wait()).await,
                 Err(CopyError::From(error) | CopyError::To(error)) => {
                     return Err(format!("cannot write to the blob store {}: {}", self.url(), describe(&error)));
@@ -68,7 +71,7 @@ impl Blobs {
         }
         self.0.backend.id().await.map_err(CopyError::To)?;
         let from: Reader = Box::new(io::Cursor::new(data));
-        self.write(path, from, BLOB_BYTES as u64).await
+        self.write(path, from, FILE_CHECKPOINT_BYTES as u64).await
     }
 
     /// Reads a value and verifies it. Retries for a few seconds.
@@ -177,7 +180,7 @@ impl Blobs {
             )),
             _ => unreadable(error),
         };
-        let length = usize::try_from(reference.bytes).unwrap_or(usize::MAX).min(BLOB_BYTES);
+        let length = usize::try_from(reference.bytes).unwrap_or(usize::MAX).min(FILE_CHECKPOINT_BYTES);
         let expected = ContentDigest { bytes: reference.bytes, hash: reference.hash };
         if let Backend::Directory(folder) = &self.0.backend
             && !encryption::is_enabled()

@@ -139,6 +139,11 @@ impl Client {
         self.call_apps(None, v1::AppRecoveryTableRequest { app: app.to_owned(), revision }, rpc!(recovery_table)).await
     }
 
+    /// Starts a canary, finishes a release, or rolls back.
+    pub async fn release(&self, request: v1::ReleaseRequest) -> Result<(), ClientError> {
+        self.call_apps(None, request, rpc!(release)).await.map(drop)
+    }
+
     /// Stops an app's schedules and rejects new sessions. Its running sessions continue.
     pub async fn delete_app(&self, app: &str) -> Result<(), ClientError> {
         let (id, request) = (Some(new_request_id()), v1::DeleteAppRequest { app: app.to_owned() });
@@ -156,6 +161,12 @@ impl Client {
     pub async fn get_app_session(&self, id: &str) -> Result<v1::AppSession, ClientError> {
         let request = v1::AppGetRequest { id: id.to_owned() };
         self.call_apps_within(TRANSFER_TIMEOUT, None, request, rpc!(get)).await
+    }
+
+    /// The messages that the session's external roles may send now.
+    pub async fn allowed_app_messages(&self, id: &str) -> Result<Vec<v1::AppAllowedMessage>, ClientError> {
+        let request = v1::AppGetRequest { id: id.to_owned() };
+        Ok(self.call_apps_within(TRANSFER_TIMEOUT, None, request, rpc!(allowed)).await?.messages)
     }
 
     pub async fn app_session_timeline(&self, id: &str) -> Result<v1::AppTimeline, ClientError> {

@@ -8,7 +8,6 @@ use rekindle_proto::status::{Verdict, verdict};
 use rekindle_statemachine::ids::RequestId;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
-use tonic::metadata::MetadataMap;
 
 use super::{Client, ClientError, Node, SideEffect, retry};
 
@@ -42,8 +41,7 @@ impl<'a> Attempts<'a> {
         })
     }
 
-    pub(crate) fn succeeded(&self, node: &Node, reply: &MetadataMap) {
-        self.note_revision(reply);
+    pub(crate) fn succeeded(&self, node: &Node) {
         // A stale read may have reached a removed node, whose member list must not be adopted.
         if !self.is_stale {
             self.client.refresh_members_if_due(node);
@@ -52,7 +50,6 @@ impl<'a> Attempts<'a> {
 
     /// Waits until the next attempt is due, or returns the call's error.
     pub(crate) fn failed(&mut self, node: Node, status: Status) -> BoxFuture<'_, Result<(), ClientError>> {
-        self.note_revision(status.metadata());
         let Attempts { client, id, deadline, ref mut side_effect, ref mut backoff, .. } = *self;
         Box::pin(async move {
             let wait = client.handle_failure(&node, &status, side_effect, backoff).await;
@@ -67,11 +64,5 @@ impl<'a> Attempts<'a> {
             }
             Err(client.deadline_error(id, *side_effect, format!("{}: {}", node.endpoint, status.message())))
         })
-    }
-
-    fn note_revision(&self, reply: &MetadataMap) {
-        if let (Some(_), SideEffect::None) = (self.id, self.side_effect) {
-            self.client.note_revision(reply);
-        }
     }
 }

@@ -28,7 +28,6 @@ mod tokens;
 mod watch;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -39,16 +38,15 @@ use rekindle_net::secret::{ClusterSecret, Credential};
 use rekindle_net::transport::{ByteStream, Dialer, Transport};
 use rekindle_statemachine::ids::RequestId;
 use tokio::time::{Instant, timeout, timeout_at};
-use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status};
 
 pub use self::apps::Feed;
 use self::attempts::Attempts;
 use self::dial::{ClusterStub, Dial, RelayPolicy, Route, SearchError};
 pub use self::dial::{Leader, find_leader, normalise};
 pub use self::error::ClientError;
-use rekindle_proto::status::{REVISION, Verdict, verdict};
+use rekindle_proto::status::{Verdict, verdict};
 use rekindle_proto::v1;
 
 /// The default timeout of a call.
@@ -69,8 +67,6 @@ pub struct Client {
     /// Held by the one call that searches for the leader, while other calls wait for its result. Otherwise thousands of concurrent searches
     /// could overload the nodes. It guards no data.
     search: Arc<SearchLock>,
-    /// See [`Client::take_revision`]; 0 for none.
-    revision: Arc<AtomicU64>,
     timeout: Duration,
     dialer: Dialer,
 }
@@ -134,7 +130,6 @@ impl Client {
             members: Arc::default(),
             leader: Arc::default(),
             search: Arc::default(),
-            revision: Arc::default(),
             timeout: DEFAULT_TIMEOUT,
             dialer,
         })
@@ -202,70 +197,18 @@ impl Client {
         }
     }
 
-    /// Events of a session from number `from` on, until it has ended.
+    /// Events of the sessions whose names begin with `prefix`, after the revision `after` or else from now on. The first item
+    /// reports the starting revision.
     ///
-    /// If a node fails, the watch resumes on another node at the next event number, so each event is delivered exactly once. The stream
-    /// ends with an error if no node is reachable for the client's timeout.
-    pub fn watch_session(
-        &self,
-        session: &str,
-        from: u64,
-    ) -> impl Stream<Item = Result<v1::SessionEvent, ClientError>> + Send + use<> {
-        watch::follow(self.clone(), v1::WatchSessionRequest { session: session.to_owned(), from, generation: 0 })
-    }
-
-    /// Events of the deployment-file sessions whose names begin with `prefix`, after the revision `after` or else from now on. The first
-    /// item reports the starting revision.
-    ///
-    /// Survives node failures like [`watch_session`](Client::watch_session). Ends with the error
-    /// [`COMPACTED`](rekindle_proto::status::COMPACTED) if events were garbage-collected before it delivered them.
-    pub fn watch_sessions(
-        &self,
-        prefix: &str,
-        after: Option<u64>,
-    ) -> impl Stream<Item = Result<v1::Changes, ClientError>> + Send + use<> {
-        watch::follow(self.clone(), v1::WatchSessionsRequest { prefix: prefix.to_owned(), after, apps: false })
-    }
-
-    /// Like [`Client::watch_sessions`], but includes app sessions.
+    /// If a node fails, the watch resumes on another node, so each event is delivered exactly once. The stream ends with an
+    /// error if no node is reachable for the client's timeout, and with [`COMPACTED`](rekindle_proto::status::COMPACTED) if events
+    /// were garbage-collected before it delivered them.
     pub fn watch_all_sessions(
         &self,
         prefix: &str,
         after: Option<u64>,
     ) -> impl Stream<Item = Result<v1::Changes, ClientError>> + Send + use<> {
         watch::follow(self.clone(), v1::WatchSessionsRequest { prefix: prefix.to_owned(), after, apps: true })
-    }
-
-    /// Returns and clears the log index of the last start or cancellation by this client or one of its clones. `None` if the index is
-    /// unknown, because an earlier attempt may have been the one that was applied.
-    pub fn take_revision(&self) -> Option<u64> {
-        Some(self.revision.swap(0, Ordering::Relaxed)).filter(|revision| *revision > 0)
-    }
-
-    fn note_revision(&self, answer: &MetadataMap) {
-        if let Some(revision) = answer.get(REVISION).and_then(|said| said.to_str().ok()?.parse().ok()) {
-            self.revision.store(revision, Ordering::Relaxed);
-        }
-    }
-
-    /// Sends many commands over one stream to the leader. Each gets its own reply.
-    ///
-    /// Nothing is retried here: after a `NOT_LEADER` rejection or the end of the stream, the caller must resend the remaining commands with
-    /// the same request ids.
-    pub async fn execute(
-        &self,
-        requests: impl Stream<Item = v1::CommandRequest> + Send + 'static,
-    ) -> Result<Streaming<v1::CommandReply>, ClientError> {
-        let node = self.leader_node(Instant::now() + self.timeout).await;
-        let node = node.map_err(|failure| self.search_error(None, SideEffect::None, failure))?;
-        let wire = node.request(requests);
-        match self.dialer.cluster(node.channel.clone()).execute(wire).await {
-            Ok(replies) => Ok(replies.into_inner()),
-            Err(status) => {
-                self.forget(&node);
-                Err(self.no_leader(status.message().to_owned()))
-            }
-        }
     }
 
     async fn change<Q, R, F, A>(&self, id: RequestId, request: Q, attempt: F) -> Result<R, ClientError>
@@ -310,7 +253,7 @@ impl Client {
             wire.set_timeout(span);
             let status = match timeout(span, attempt(node.channel.clone(), wire)).await {
                 Ok(Ok(reply)) => {
-                    attempts.succeeded(&node, reply.metadata());
+                    attempts.succeeded(&node);
                     return Ok(reply.into_inner());
                 }
                 Ok(Err(status)) => status,
@@ -475,7 +418,7 @@ fn fill(id: &mut Vec<u8>) -> RequestId {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
     use futures::future::join_all;
 
@@ -497,7 +440,7 @@ mod tests {
             }
         });
         let client = Client::connect([endpoint]).expect("an endpoint").with_timeout(Duration::from_millis(200));
-        let answers = join_all((0..CALLS).map(|_| client.list_protocols(false))).await;
+        let answers = join_all((0..CALLS).map(|_| client.list_apps())).await;
         assert!(answers.iter().all(|answer| matches!(answer, Err(ClientError::NoLeader { .. }))), "{answers:?}");
         let visits = visits.load(Ordering::Relaxed);
         assert!(visits < CALLS / 4, "{visits} connections for {CALLS} calls");

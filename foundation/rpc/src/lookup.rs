@@ -1,4 +1,4 @@
-//! Finds and lists both app sessions and deployment-file sessions.
+//! Finds and lists sessions.
 
 use rekindle_proto::v1;
 
@@ -11,7 +11,7 @@ impl Client {
         self.read(stale, request, rpc!(find_session)).await
     }
 
-    /// A page of app sessions, and the sessions of deployment files unless the filter is only for apps.
+    /// A page of sessions, with the revision from which a watch misses no later event.
     pub async fn list_sessions_with(&self, apps: v1::AppListRequest) -> Result<v1::ListSessionsReply, ClientError> {
         let request = v1::ListSessionsRequest { stale: false, apps: Some(apps.clone()) };
         let mut reply = self.read(false, request, rpc!(list_sessions)).await?;

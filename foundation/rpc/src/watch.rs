@@ -1,4 +1,4 @@
-//! Session watches that survive node failures.
+//! A watch of all sessions that survives node failures.
 //!
 //! Invariant: each event is delivered exactly once and in order, whichever node it comes from.
 
@@ -8,85 +8,36 @@ use std::time::Duration;
 use futures::{Stream, stream};
 use rekindle_net::backoff::Backoff;
 use tokio::time::{Instant, sleep_until, timeout};
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
-use super::dial::{ClusterStub, Dial};
+use super::dial::Dial;
 use super::{ATTEMPT_TIMEOUT, Client, ClientError, Node, SideEffect, retry};
 use rekindle_proto::status::COMPACTED;
 use rekindle_proto::v1;
-use rekindle_proto::v1::session_event::Kind;
 
 /// How often a watch refreshes the cluster's members.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The request of a watch, which covers all events that it has not received yet.
-pub(crate) trait WatchRequest: Clone + Send + Sync {
-    type Item: Send;
-    /// Whether a node always sends an initial message when the watch opens. That message does not show that the node is healthy.
-    const SENDS_INITIAL_MESSAGE: bool;
-
-    fn open(self, node: ClusterStub) -> impl Future<Output = Result<Response<Streaming<Self::Item>>, Status>> + Send;
-
-    /// Advances the request past `item`. Returns `false` if the item is a duplicate.
-    fn pass(&mut self, item: &Self::Item) -> Result<bool, ClientError>;
-
-    fn is_last(item: &Self::Item) -> bool;
-}
-
-impl WatchRequest for v1::WatchSessionRequest {
-    type Item = v1::SessionEvent;
-    const SENDS_INITIAL_MESSAGE: bool = false;
-
-    async fn open(self, mut node: ClusterStub) -> Result<Response<Streaming<Self::Item>>, Status> {
-        node.watch_session(self).await
-    }
-
-    fn pass(&mut self, event: &Self::Item) -> Result<bool, ClientError> {
-        let is_news = event.number >= self.from;
-        if is_news {
-            // Pin the generation, so that a reconnect cannot switch to a later session with the same name.
-            (self.from, self.generation) = (event.number + 1, event.generation);
-        }
-        Ok(is_news)
-    }
-
-    fn is_last(event: &Self::Item) -> bool {
-        matches!(event.kind, Some(Kind::Ended(_)))
-    }
-}
-
-impl WatchRequest for v1::WatchSessionsRequest {
-    type Item = v1::Changes;
-    const SENDS_INITIAL_MESSAGE: bool = true;
-
-    async fn open(self, mut node: ClusterStub) -> Result<Response<Streaming<Self::Item>>, Status> {
-        node.watch_sessions(self).await
-    }
-
-    fn pass(&mut self, changes: &Self::Item) -> Result<bool, ClientError> {
-        let revision = changes.revision;
-        if changes.compacted {
-            let after = self.after.unwrap_or_default();
-            let message = format!(
-                "the events after revision {after} were deleted up to revision {revision}\n\
+/// Advances the request past these changes, so that it covers the events that the watch has not received yet.
+fn pass(request: &mut v1::WatchSessionsRequest, changes: &v1::Changes) -> Result<(), ClientError> {
+    let revision = changes.revision;
+    if changes.compacted {
+        let after = request.after.unwrap_or_default();
+        let message = format!(
+            "the events after revision {after} were deleted up to revision {revision}\n\
                  hint: --after {revision} resumes with the remaining events; `rekindle session list` shows the \
                  current status"
-            );
-            return Err(ClientError::Refused { code: Code::OutOfRange, reason: COMPACTED.to_owned(), message });
-        }
-        self.after = Some(revision);
-        Ok(true)
+        );
+        return Err(ClientError::Refused { code: Code::OutOfRange, reason: COMPACTED.to_owned(), message });
     }
-
-    fn is_last(_: &Self::Item) -> bool {
-        false
-    }
+    request.after = Some(revision);
+    Ok(())
 }
 
-struct Watch<S: WatchRequest> {
+struct Watch {
     client: Client,
-    subject: S,
-    open: Option<(Node, Streaming<S::Item>)>,
+    request: v1::WatchSessionsRequest,
+    open: Option<(Node, Streaming<v1::Changes>)>,
     backoff: Backoff,
     /// The start of the current run of failures.
     failing: Option<Instant>,
@@ -96,13 +47,13 @@ struct Watch<S: WatchRequest> {
     over: bool,
 }
 
-pub(crate) fn follow<S: WatchRequest>(
+pub(crate) fn follow(
     client: Client,
-    subject: S,
-) -> impl Stream<Item = Result<S::Item, ClientError>> + Send {
+    request: v1::WatchSessionsRequest,
+) -> impl Stream<Item = Result<v1::Changes, ClientError>> + Send {
     let watch = Watch {
         client,
-        subject,
+        request,
         open: None,
         backoff: retry::backoff(),
         failing: None,
@@ -115,15 +66,16 @@ pub(crate) fn follow<S: WatchRequest>(
             return None;
         }
         let event = watch.next().await;
-        watch.over = event.as_ref().map_or(true, S::is_last);
+        watch.over = event.is_err();
         Some((event, watch))
     })
 }
 
-impl<S: WatchRequest> Watch<S> {
-    async fn next(&mut self) -> Result<S::Item, ClientError> {
+impl Watch {
+    async fn next(&mut self) -> Result<v1::Changes, ClientError> {
         loop {
-            let is_greeting = S::SENDS_INITIAL_MESSAGE && self.open.is_none();
+            // A node always sends a message when the watch opens, so that one does not show that the node is healthy.
+            let is_greeting = self.open.is_none();
             let (node, mut events) = match self.open.take() {
                 Some(open) => open,
                 None => self.reopen().await?,
@@ -136,9 +88,7 @@ impl<S: WatchRequest> Watch<S> {
                         self.failed.clear();
                         self.backoff.reset();
                     }
-                    if self.subject.pass(&event)? {
-                        return Ok(event);
-                    }
+                    return pass(&mut self.request, &event).map(|()| event);
                 }
                 Ok(None) => self.after(&node, &Status::unavailable("the watch ended early")).await?,
                 Err(status) => self.after(&node, &status).await?,
@@ -147,7 +97,11 @@ impl<S: WatchRequest> Watch<S> {
     }
 
     /// Receives the next item, and meanwhile refreshes the member list, because the serving node may be the only seed still alive.
-    async fn receive(&mut self, node: &Node, events: &mut Streaming<S::Item>) -> Result<Option<S::Item>, Status> {
+    async fn receive(
+        &mut self,
+        node: &Node,
+        events: &mut Streaming<v1::Changes>,
+    ) -> Result<Option<v1::Changes>, Status> {
         let (client, due) = (&self.client, &mut self.refresh_at);
         let refreshing = async {
             loop {
@@ -163,11 +117,11 @@ impl<S: WatchRequest> Watch<S> {
         }
     }
 
-    async fn reopen(&mut self) -> Result<(Node, Streaming<S::Item>), ClientError> {
+    async fn reopen(&mut self) -> Result<(Node, Streaming<v1::Changes>), ClientError> {
         loop {
             let node = self.pick().await?;
-            let cluster = self.client.dialer.cluster(node.channel.clone());
-            match timeout(ATTEMPT_TIMEOUT, self.subject.clone().open(cluster)).await {
+            let mut cluster = self.client.dialer.cluster(node.channel.clone());
+            match timeout(ATTEMPT_TIMEOUT, cluster.watch_sessions(self.request.clone())).await {
                 Ok(Ok(events)) => return Ok((node, events.into_inner())),
                 Ok(Err(status)) => self.after(&node, &status).await?,
                 Err(_) => self.after(&node, &Status::deadline_exceeded("no answer in time")).await?,

@@ -1,7 +1,4 @@
 //! The leader's background work: it tracks agent leases, and drives the work left over when an agent joins or leaves.
-//!
-//! Directives need no work here: applying an entry sends them to the attached agents, and an agent that attaches
-//! receives all outstanding ones. The next leader therefore finishes whatever a failed leader left undone.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -10,16 +7,12 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::join;
 use rekindle_net::backoff::Backoff;
-use rekindle_os::load::Load;
-use rekindle_statemachine::agents::AckKind;
 use rekindle_statemachine::command::Command;
-use rekindle_statemachine::effect::Effect;
-use rekindle_statemachine::ids::{EntryTime, RequestId};
+use rekindle_statemachine::ids::EntryTime;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::leases::expiry::LeaseExpiry;
-use crate::leases::pending_acks::{PendingAck, PendingAcks};
 use crate::leases::timer::LeaseTimer;
 use crate::leases::{Holder, Leases};
 use crate::membership::feature_level::Levels;
@@ -31,7 +24,7 @@ use crate::state::replica::Replica;
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The same while nothing is pending, and only a lost quorum or a new directive can give work.
+/// The same while nothing is pending, and only a lost quorum can give work.
 const MAX_RESTING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The leader's background task.
@@ -40,8 +33,6 @@ pub(crate) struct Leader {
     pub(crate) replica: Arc<Replica>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) levels: Arc<Levels>,
-    pub(crate) position_timeout: Duration,
-    pub(crate) restore_timeout: Duration,
     /// How long a leader keeps its agents attached while no quorum confirms it, since it may have been deposed.
     pub(crate) isolated_after: Duration,
     pub(crate) hub: Arc<Hub>,
@@ -120,13 +111,11 @@ impl Leader {
     async fn keep_leases(&self) {
         let look = (self.leases.ttl() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         let rest = (self.leases.ttl() / 10).clamp(look, MAX_RESTING_INTERVAL);
-        let (mut pending_acks, mut lease_timer, mut alone_since) = (PendingAcks::new(), LeaseTimer::default(), None);
+        let mut lease_timer = LeaseTimer::default();
+        let mut alone_since = None;
         let mut lease_expiry = LeaseExpiry::default();
         loop {
-            let (agents, page) = {
-                let state = self.replica.state();
-                (state.view(), pending_acks.next_page(&state))
-            };
+            let agents = self.replica.view();
             let now = Instant::now();
             let holders = || agents.agents().map(|agent| (agent.id.clone(), agent.instance)).collect();
             let load = runtime::load();
@@ -140,20 +129,15 @@ impl Leader {
             } else if alone_since.get_or_insert_with(Instant::now).elapsed() > self.isolated_after * load.slowdown() {
                 self.hub.refuse_all();
             }
-            let late = pending_acks.take(page, now, |ack| self.ack_timeout(ack, silent.contains(&ack.holder), load));
-            let (lost, late): (Vec<PendingAck>, Vec<PendingAck>) =
-                late.into_iter().partition(|ack| silent.contains(&ack.holder));
             let mut ended = lease_expiry.among(&silent, now, &self.replica);
             ended.extend(silent.iter().filter(|holder| self.leases.is_revoked(holder)).cloned());
-            ended.extend(lost.into_iter().map(|ack| ack.holder));
             ended.sort();
             ended.dedup();
             if !ended.is_empty() {
                 lease_timer.start_over();
             }
             self.expire(ended).await;
-            self.handle_overdue_acks(late, now).await;
-            let is_at_rest = silent.is_empty() && alone_since.is_none() && pending_acks.is_empty();
+            let is_at_rest = silent.is_empty() && alone_since.is_none();
             sleep(if is_at_rest { lease_timer.time_left(now).clamp(look, rest) } else { look }).await;
         }
     }
@@ -169,40 +153,6 @@ impl Leader {
                 return;
             }
             sleep(backoff.next_wait()).await;
-        }
-    }
-
-    /// Handles live agents whose acknowledgements are overdue.
-    ///
-    /// If other agents can run the slow agent's roles, they are reassigned; otherwise the leader keeps waiting. An
-    /// agent that does not confirm the release of a reassigned role may not be receiving directives and may still run
-    /// the role, so its lease is revoked.
-    async fn handle_overdue_acks(&self, late: Vec<PendingAck>, now: Instant) {
-        let mut relieved = Vec::new();
-        for PendingAck { holder, session, generation, recovery, what, revision, .. } in late {
-            let agent = holder.0.clone();
-            if what == AckKind::Release {
-                if !self.leases.is_revoked(&holder) {
-                    tracing::warn!(%agent, %session, "an agent has not released a role that was reassigned: its lease is not renewed");
-                    self.leases.revoke(holder.clone(), now);
-                    let (agent, instance) = holder;
-                    self.hub.deliver(vec![Effect::Dismiss { agent, instance, superseded_by: None }]);
-                }
-            } else if self.replica.state().can_be_relieved(&session, &agent) {
-                tracing::warn!(%agent, %session, %recovery, owes = ?what, "an agent responds too slowly: its roles are reassigned");
-                relieved.push((None, Command::RelieveAgent { session, generation, agent, revision }));
-            }
-        }
-        self.submit(relieved).await;
-    }
-
-    /// The timeout for an acknowledgement. For a `silent` agent, it is the time after which the session considers the agent lost.
-    fn ack_timeout(&self, ack: &PendingAck, silent: bool, own_load: Load) -> Duration {
-        let slowdown = self.leases.load(&ack.holder).max(own_load).slowdown();
-        match ack.what {
-            _ if silent => ack.lost_after,
-            AckKind::Positions | AckKind::Release => self.position_timeout * slowdown,
-            AckKind::Acknowledgements => self.restore_timeout * slowdown,
         }
     }
 
@@ -228,17 +178,10 @@ impl Leader {
         }
         tracing::info!(agents = ?ended, "leases expired");
         let commands = ended.into_iter().map(|(agent, instance)| (None, Command::ExpireAgent { agent, instance }));
-        self.submit(commands.collect()).await;
-    }
-
-    async fn submit(&self, commands: Vec<(Option<RequestId>, Command)>) {
-        if commands.is_empty() {
-            return;
-        }
-        match self.consensus.submit(commands).await {
+        match self.consensus.submit(commands.collect()).await {
             // Failed commands are retried at the next check, by this leader or the next one.
             Ok(answers) => answers.for_each(|_| std::future::ready(())).await,
-            Err(error) => tracing::debug!(%error, "cannot commit the leader's commands about agents"),
+            Err(error) => tracing::debug!(%error, "cannot commit the expiry of leases"),
         }
     }
 }

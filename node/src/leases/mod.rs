@@ -8,7 +8,6 @@
 
 mod expiry;
 pub(crate) mod leader;
-mod pending_acks;
 mod timer;
 
 use std::collections::{HashMap, HashSet};
@@ -107,11 +106,6 @@ impl Leases {
         if let Some(lease) = lock(&self.leases).get_mut(holder) {
             lease.load = load;
         }
-    }
-
-    /// The load of a holder's host.
-    pub(crate) fn load(&self, holder: &Holder) -> Load {
-        lock(&self.leases).get(holder).map(|lease| lease.load).unwrap_or_default()
     }
 
     /// Whether overload of the holder's host, or of the leader's, explains the holder's silence so far.

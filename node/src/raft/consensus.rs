@@ -32,7 +32,7 @@ use self::entries::EntryEncoder;
 use self::errors::{QUORUM_TIMEOUT, stopping};
 use self::group_commit::GroupCommitter;
 use self::reads::Reads;
-use self::submission::{Committed, Submission};
+use self::submission::Submission;
 use super::election_timer::LeaderActivity;
 use super::history::HistoryStore;
 use super::history::lookups::Hold;
@@ -340,7 +340,7 @@ impl Consensus {
             // The stream keeps the lookups valid for as long as it lives.
             let _ = &hold;
             metrics.committed(start);
-            answer.map(|committed| committed.reply)
+            answer
         }))
     }
 
@@ -352,9 +352,9 @@ impl Consensus {
         let start = std::time::Instant::now();
         let (entries, _hold) = self.prepare(commands).await?;
         let answers = self.groups.submit(entries).await?.await;
-        let reply = |answer: Result<Committed, RequestError>| {
+        let reply = |answer: Result<Reply, RequestError>| {
             self.replica.metrics().committed(start);
-            answer.map(|committed| committed.reply)
+            answer
         };
         answers.into_iter().map(reply).collect()
     }
@@ -366,7 +366,7 @@ impl Consensus {
         caller: &Arc<str>,
         queue_timeout: Duration,
         commands: Vec<(Option<RequestId>, Command)>,
-    ) -> Result<impl Future<Output = Vec<Result<Committed, RequestError>>> + Send + use<>, RequestError> {
+    ) -> Result<impl Future<Output = Vec<Result<Reply, RequestError>>> + Send + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
         let (entries, hold) = self.prepare(commands).await?;
         let bytes = entries.iter().map(|entry| entry.bytes.len()).sum();

@@ -56,10 +56,8 @@ pub(crate) trait ClientRequest: Sync {
 
 /// The resource that a request concerns.
 pub(crate) enum Resource<'a> {
-    /// An existing session of either kind.
+    /// An existing session.
     Session(&'a str),
-    /// A new session of a deployment file.
-    Deployment(&'a str),
     /// A new session, and the name of its app or workflow.
     AppStart(&'a str, &'a str),
     App(&'a str),
@@ -69,20 +67,15 @@ pub(crate) enum Resource<'a> {
     Candidate(Cow<'a, str>),
     /// The agents to which the workers of this app attach.
     Agents(&'a str),
-    /// A resource that all sessions share. A token that is limited to some sessions may not change it.
-    Shared(&'a str),
     Other(Cow<'a, str>),
 }
 
 impl Resource<'_> {
     fn name(&self) -> &str {
         match self {
-            Resource::Session(name)
-            | Resource::Deployment(name)
-            | Resource::AppStart(name, _)
-            | Resource::App(name)
-            | Resource::Agents(name)
-            | Resource::Shared(name) => name,
+            Resource::Session(name) | Resource::AppStart(name, _) | Resource::App(name) | Resource::Agents(name) => {
+                name
+            }
             Resource::Other(name) | Resource::Worker(name) | Resource::Candidate(name) => name,
         }
     }
@@ -150,31 +143,15 @@ fn numbered(node: u64) -> Resource<'static> {
 }
 
 asked! {
-    Read ListProtocolsRequest None, |_asked| named("protocols");
     Read ListSessionsRequest None, |_asked| named("sessions");
     Read GetStatusRequest None, |_asked| named("status");
     Read GetMetricsRequest None, |_asked| named("metrics");
     Read WatchSessionsRequest None, |_asked| named("sessions");
     Read GetAgentRequest None, |asked| named(&asked.agent);
     Read FindSessionRequest None, |asked| Resource::Session(&asked.session);
-    Read GetSessionRequest None, |asked| Resource::Session(&asked.session);
-    Read GetSavedSessionRequest None, |asked| Resource::Session(&asked.session);
-    Read ListSayingsRequest None, |asked| Resource::Session(&asked.session);
-    Read ReadOutputsRequest None, |asked| Resource::Session(&asked.session);
-    Read QueryRoleRequest None, |asked| Resource::Session(&asked.session);
-    Read WatchSessionRequest None, |asked| Resource::Session(&asked.session);
-    Read ListLogsRequest None, |asked| Resource::Session(&asked.session);
-    Read ReadLogsRequest None, |asked| Resource::Session(&asked.session);
-    Operate RegisterProtocolRequest Some("register a protocol"), |asked| named(&asked.main);
-    Operate DeleteProtocolRequest Some("delete a protocol"), |asked| Resource::Shared(&asked.protocol_id);
-    Operate StartSessionRequest Some("start a session"), |asked| Resource::Deployment(&asked.session);
-    Operate CancelSessionRequest Some("cancel a session"), |asked| Resource::Session(&asked.session);
-    Operate DeleteSessionRequest Some("delete a session"), |asked| Resource::Session(&asked.session);
-    Operate ResumeSessionRequest Some("resume a session"), |asked| Resource::Session(&asked.session);
     Operate RestartRoleRequest Some("restart a role"), |asked| Resource::Session(&asked.session);
     Operate MoveRoleRequest Some("move a role"), |asked| Resource::Session(&asked.session);
     Operate SaveSessionRequest Some("checkpoint a session"), |asked| Resource::Session(&asked.session);
-    Operate SayRequest Some("send a signal"), |asked| Resource::Session(&asked.session);
     Read ListAppsRequest None, |_asked| named("apps");
     Read AppListRequest None, |_asked| named("sessions");
     Read AppRecoveryTableRequest None, |asked| Resource::App(&asked.app);
@@ -190,6 +167,7 @@ asked! {
     Read LocateAgentsRequest None, |asked| Resource::Agents(&asked.app);
     Operate AttendRunRequest None, |asked| Resource::Session(&asked.id);
     Operate DeleteAppRequest Some("delete an app"), |asked| Resource::App(&asked.app);
+    Operate ReleaseRequest Some("release a version of an app"), |asked| Resource::App(&asked.app);
     Operate DeployCheckRequest Some("check an app's new code"), |asked| deployed(asked.revision.as_ref());
     Operate AppStartRequest Some("start a session"), |asked| Resource::AppStart(&asked.id, &asked.app);
     Operate AppRestoreRequest Some("start a session from a snapshot"), |asked| Resource::AppStart(&asked.id, &asked.app);
@@ -419,17 +397,6 @@ impl Caller {
         matches!(self.who, Principal::Anonymous)
     }
 
-    /// Rejects a streamed command that the caller may not send. The audit log does not learn the outcome of an allowed one.
-    pub(crate) fn authorize(&self, asked: &dyn ClientRequest) -> Result<(), RequestError> {
-        self.access()?;
-        self.count()?;
-        let verdict = self.check_permission(asked);
-        if let Some(entry) = self.audit_entry(asked) {
-            entry.log(verdict.as_ref().map_or_else(RequestError::code, |()| Code::Unknown));
-        }
-        verdict
-    }
-
     /// `None` for a read, and on a node that cannot make the change.
     fn audit_entry(&self, asked: &dyn ClientRequest) -> Option<AuditEntry> {
         let change = asked.change().filter(|_| self.admission.consensus.leading().is_ok())?;
@@ -479,22 +446,13 @@ impl Caller {
         }
         match asked.resource() {
             Resource::Session(session) => self.check_session_access(session),
-            Resource::Deployment(session) => self.require(&access, access.covers(session), session),
             Resource::AppStart(session, app) => {
                 self.require(&access, session.starts_with(&access.sessions), session)?;
                 let name = self.admission.replica.state().apps().split_name(app);
                 self.require(&access, access.covers_app_session(name, session), app)
             }
             Resource::App(app) | Resource::Agents(app) => self.check_app_access(app),
-            Resource::Shared(_) if access.is_limited() => {
-                let (scope, change) = (scope(&access), asked.change().unwrap_or("do this"));
-                let message = format!(
-                    "{self} is limited to {scope}, and may not {change}: other sessions may need it\n\
-                     hint: use a token that was created without --sessions and --apps"
-                );
-                Err(RequestError::Forbidden { message })
-            }
-            Resource::Shared(_) | Resource::Worker(_) | Resource::Candidate(_) | Resource::Other(_) => Ok(()),
+            Resource::Worker(_) | Resource::Candidate(_) | Resource::Other(_) => Ok(()),
         }
     }
 

@@ -8,17 +8,16 @@
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
-use rekindle_proto::convert::{apps, view};
+use rekindle_proto::convert::apps;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_statemachine::ids::SessionId;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
 
 use super::authorization::Caller;
 use super::cluster::ClusterService;
-use crate::state::journal::{Compacted, Event, IndexedEvent, Journal};
+use crate::state::journal::{Compacted, IndexedEvent, Journal};
 
 /// After this long without events, the watcher is sent the current log index, so that it can resume at a node that has
 /// started from a later snapshot.
@@ -80,7 +79,7 @@ impl Watch {
         let (began_at, end) = (applied(), Instant::now() + KEEPALIVE_INTERVAL);
         loop {
             let reached = applied();
-            let events = match self.journal.borrow_and_update().after(self.revision, self.has_apps) {
+            let events = match self.journal.borrow_and_update().after(self.revision) {
                 Ok(events) => events,
                 Err(Compacted(revision)) => return Ok(v1::Changes { revision, changes: Vec::new(), compacted: true }),
             };
@@ -105,19 +104,19 @@ impl Watch {
     }
 
     fn to_changes(&self, events: &[IndexedEvent]) -> Result<v1::Changes, RequestError> {
-        let (access, state) = (self.caller.access()?, self.service.replica.view());
+        let access = self.caller.access()?;
         let apps = self.service.replica.state().apps().clone();
-        let change = |(revision, event): &IndexedEvent| {
-            let of = |id: &SessionId| v1::Change { revision: *revision, session: id.0.clone(), ..<_>::default() };
-            match event {
-                Event::Deployment(it) => (it.session.0.starts_with(&self.prefix) && access.covers(&it.session.0))
-                    .then(|| v1::Change { event: Some(view::emitted(&state, it)), ..of(&it.session) }),
-                Event::App(it) => (it.id.0.starts_with(&self.prefix)
-                    && access.covers_app_session(apps.split_name(&it.app), &it.id.0))
-                .then(|| v1::Change { app_event: Some(apps::event(it)), ..of(&it.id) }),
-            }
+        let is_wanted = |(_, event): &&IndexedEvent| {
+            self.has_apps
+                && event.id.0.starts_with(&self.prefix)
+                && access.covers_app_session(apps.split_name(&event.app), &event.id.0)
         };
-        let changes = events.iter().filter_map(change);
+        let change = |(revision, event): &IndexedEvent| v1::Change {
+            revision: *revision,
+            session: event.id.0.clone(),
+            app_event: Some(apps::event(event)),
+        };
+        let changes = events.iter().filter(is_wanted).map(change);
         Ok(v1::Changes { revision: self.revision, changes: changes.collect(), compacted: false })
     }
 }

@@ -14,7 +14,7 @@ mod verdict;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rekindle_proto::convert::request::{self, Prepared};
+use rekindle_proto::convert::request::Prepared;
 use rekindle_proto::status::RequestError;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::command::{Command, Reply};
@@ -31,7 +31,6 @@ use crate::membership::feature_level::Levels;
 use crate::membership::members::Members;
 use crate::membership::participation::ClusterIdentity;
 use crate::raft::consensus::Consensus;
-use crate::raft::consensus::submission::Committed;
 use crate::state::capacity::Capacity;
 use crate::state::hub::Hub;
 use crate::state::replica::Replica;
@@ -39,9 +38,6 @@ use crate::state::replica::Replica;
 /// How long a client's commands may wait in the admission queue. Shorter than the client's timeout, so that it gets an
 /// overload error, knows that nothing happened, and does not look for another leader.
 pub(super) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The command that registers a protocol, or the compile error.
-pub(super) type Compiled = Result<Arc<Command>, RequestError>;
 
 /// An app's compiled protocol.
 #[derive(Clone)]
@@ -63,11 +59,8 @@ pub(crate) struct ClusterService {
     pub(crate) consensus: Consensus,
     pub(crate) replica: Arc<Replica>,
     /// Compiles protocols.
-    pub(crate) compilers: BlockingPool<Compiled>,
     pub(crate) networks: BlockingPool<Result<CompiledNetwork, RequestError>>,
     pub(crate) changes: Arc<Changes>,
-    /// Computes recovery tables.
-    pub(crate) tables: BlockingPool<Arc<request::RecoveryTable>>,
     pub(crate) limiter: WorkLimiter,
     /// A separate limit for backups, which may take long and must not block other work.
     pub(crate) saving: WorkLimiter,
@@ -106,12 +99,8 @@ impl ClusterService {
     }
 
     pub(super) async fn change(&self, caller: &Caller, prepared: Prepared) -> Result<Reply, RequestError> {
-        accepted(self.commit(caller, prepared).await?.reply)
-    }
-
-    pub(super) async fn commit(&self, caller: &Caller, prepared: Prepared) -> Result<Committed, RequestError> {
         let (id, command) = prepared?;
-        self.submit(caller, Some(id), command).await
+        accepted(self.submit(caller, Some(id), command).await?)
     }
 
     pub(super) async fn submit(
@@ -119,7 +108,7 @@ impl ClusterService {
         caller: &Caller,
         id: Option<RequestId>,
         command: Command,
-    ) -> Result<Committed, RequestError> {
+    ) -> Result<Reply, RequestError> {
         let answers = self.consensus.submit_queued(&caller.queue_key(), ADMISSION_TIMEOUT, vec![(id, command)]).await?;
         answers.await.pop().unwrap_or_else(|| Err(stopping()))
     }

@@ -20,9 +20,9 @@ use tonic::codegen::http::HeaderMap;
 
 /// None of them runs code that the caller supplies, or exports a session.
 const METHODS: &str = "
-    GetStatus GetMetrics GetAgent ListProtocols ListSessions FindSession WatchSessions
-    CancelSession DeleteSession ResumeSession RestartRole MoveRole
-    ListApps Interface RecoveryTable Allowed ControlSchedule Get Wait Watch Timeline List Outputs Stream Logs Query
+    GetStatus GetMetrics GetAgent ListSessions FindSession WatchSessions
+    RestartRole MoveRole
+    ListApps Release Interface RecoveryTable Allowed ControlSchedule Get Wait Watch Timeline List Outputs Stream Logs Query
     Start Signal Send Control Rewind Repair Resolve";
 
 /// A message and its visible fields on each line.
@@ -34,18 +34,18 @@ const FIELDS: &str = "
     Node id endpoint role matched_index heard_ms_ago
     Agent id address live roles duty labels capacity blobs key_fingerprint
     AgentDetails agent roles
-    AgentRole session role incarnation
+    AgentRole session role
     GetMetricsReply text
-    ListProtocolsReply protocols
-    Protocol protocol_id name roles states
     ListSessionsReply sessions cluster revision apps
-    FoundSession deployment app generation
-    SessionSummary session protocol_id phase started_at_ms ended_at_ms recoveries generation
+    FoundSession app generation
+    SessionSummary session phase generation
     Changes revision changes compacted
     Change revision session app_event
     AppEvent kind app generation at_ms agent role outcome
     ListAppsReply apps
     AppInfo name revisions active queued schedules deleted max_concurrent queued_since_ms sessions workflows limits workers releases
+    AppInfo versions
+    AppVersion name roles state share label
     ServiceRelease roles released versions
     AppInfo.SessionsEntry key value
     AppWorker name version roles agents revisions token leaving

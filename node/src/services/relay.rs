@@ -87,21 +87,17 @@ impl ServedBy {
             T::decode(question).is_ok_and(stale)
         }
         match path.rsplit('/').next().unwrap_or_default() {
-            "WatchSession" | "GetMetrics" => ServedBy::AnyNode,
+            "GetMetrics" => ServedBy::AnyNode,
             "WatchSessions" => {
                 ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::WatchSessionsRequest| asked.after.is_some()))
             }
             "GetStatus" => ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::GetStatusRequest| asked.stale)),
             "GetAgent" => ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::GetAgentRequest| asked.stale)),
-            "GetSession" => ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::GetSessionRequest| asked.stale)),
             "FindSession" => {
                 ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::FindSessionRequest| asked.stale))
             }
             "ListSessions" => {
                 ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::ListSessionsRequest| asked.stale))
-            }
-            "ListProtocols" => {
-                ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::ListProtocolsRequest| asked.stale))
             }
             _ => ServedBy::Leader,
         }

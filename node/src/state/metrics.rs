@@ -20,9 +20,6 @@ use prometheus_client::registry::{Registry, Unit};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::AppEffect;
 use rekindle_statemachine::apps::summary::Summary;
-use rekindle_statemachine::events::EmittedEvent;
-use rekindle_statemachine::ids::EntryTime;
-use rekindle_statemachine::recovery::{Record, Stage};
 use tokio::sync::watch;
 
 use super::capacity::{Capacity, stored_bytes};
@@ -35,14 +32,6 @@ use crate::storage::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
 fn short() -> Histogram {
     Histogram::new(exponential_buckets(0.000_05, 2.0, 17))
 }
-
-/// 1 ms to 16 s.
-fn long() -> Histogram {
-    Histogram::new(exponential_buckets(0.001, 2.0, 15))
-}
-
-/// The values of the label `phase`.
-const PHASES: [&str; 4] = ["detect", "decide", "restore", "total"];
 
 type Labels = [(&'static str, String); 1];
 type FloatGauge = Gauge<f64, AtomicU64>;
@@ -60,10 +49,6 @@ struct Inner {
     apply: Histogram,
     apply_decodes: Counter,
     leader_changes: Counter,
-    recoveries: Family<Labels, Histogram, fn() -> Histogram>,
-    restarted: Counter,
-    unaffected: Counter,
-    redone: Counter,
     gauges: Gauges,
     sessions: SessionMetrics,
     apps: AppMetrics,
@@ -79,7 +64,6 @@ struct Gauges {
     snapshot: Gauge,
     voters: Gauge,
     learners: Gauge,
-    sessions: Gauge,
     app_sessions: Family<Labels, Gauge>,
     unfinished_bytes: Gauge,
     unfinished_limit_bytes: Gauge,
@@ -103,7 +87,6 @@ pub(crate) struct GaugeValues {
     /// The code of each possible problem, and whether this node sees it.
     pub(crate) problems: Vec<(&'static str, bool)>,
     pub(crate) applied: u64,
-    pub(crate) sessions: usize,
     pub(crate) apps: AppFigures,
     pub(crate) takes_work: bool,
     pub(crate) queues: [(&'static str, u64); 3],
@@ -152,12 +135,7 @@ impl Metrics {
     pub(crate) fn new() -> Self {
         let mut registry = Registry::with_prefix("rekindle");
         let (commit, fsync, apply, gauges) = (short(), short(), short(), Gauges::default());
-        let [apply_decodes, leader_changes, restarted, unaffected, redone]: [Counter; 5] = Default::default();
-        let recoveries = Family::<Labels, Histogram, fn() -> Histogram>::new_with_constructor(long);
-        // Prometheus sees no increase in a series' first sample, so every series exists from the start.
-        for phase in PHASES {
-            drop(recoveries.get_or_create(&[("phase", phase.to_owned())]));
-        }
+        let [apply_decodes, leader_changes]: [Counter; 2] = Default::default();
         let r = &mut registry;
         let seconds = || Unit::Seconds;
         r.register_with_unit(
@@ -170,11 +148,6 @@ impl Metrics {
         r.register_with_unit("apply", "Time to apply one entry", seconds(), apply.clone());
         r.register("apply_decodes", "Entries that had to be decoded when they were applied", apply_decodes.clone());
         r.register("leader_changes", "Changes of the leader that this node saw", leader_changes.clone());
-        let help = "Recoveries, by phase: detect, decide, restore, and total; counted by the leader";
-        r.register_with_unit("recovery", help, seconds(), recoveries.clone());
-        r.register("roles_restarted", "Roles that recoveries restarted; counted by the leader", restarted.clone());
-        r.register("roles_spared", "Roles that recoveries left unaffected; counted by the leader", unaffected.clone());
-        r.register("events_undone", "Events that restarted roles repeat; counted by the leader", redone.clone());
         let help = "Queue lengths: requests awaiting admission, entries to be written, entries to be applied";
         r.register("queue_length", help, gauges.queues.clone());
         r.register("term", "Raft term", gauges.term.clone());
@@ -187,7 +160,6 @@ impl Metrics {
         r.register("snapshot_index", "Last index in this node's latest snapshot", gauges.snapshot.clone());
         r.register("voters", "Nodes that vote", gauges.voters.clone());
         r.register("learners", "Nodes that have no vote yet", gauges.learners.clone());
-        r.register("sessions", "Sessions in the replicated state", gauges.sessions.clone());
         r.register("app_sessions", "Unfinished application sessions, by status", gauges.app_sessions.clone());
         let help = "Estimated memory of the unfinished application sessions, without the offloaded journals";
         r.register("unfinished_bytes", help, gauges.unfinished_bytes.clone());
@@ -213,10 +185,6 @@ impl Metrics {
             apply,
             apply_decodes,
             leader_changes,
-            recoveries,
-            restarted,
-            unaffected,
-            redone,
             gauges,
             sessions,
             apps,
@@ -278,44 +246,6 @@ impl Metrics {
         }
     }
 
-    pub(super) fn emitted(&self, events: &[EmittedEvent]) {
-        if self.0.leads.load(Ordering::Relaxed) {
-            for event in events {
-                self.0.sessions.emitted(event);
-            }
-        }
-    }
-
-    /// Whether this node counts recoveries, which only the leader does.
-    pub(crate) fn counts_recoveries(&self) -> bool {
-        self.0.leads.load(Ordering::Relaxed)
-    }
-
-    /// Records a finished recovery of a session with `roles` roles.
-    pub(crate) fn recovered(&self, recovery: &Record<'_>, roles: usize) {
-        let (Some(decision), Some((resumed, _)), Stage::Resumed) =
-            (recovery.decision, recovery.resumed, recovery.stage)
-        else {
-            // Only a recovery that resumed the session counts; an abandoned or superseded one does not.
-            return;
-        };
-        let opening = recovery.opening;
-        let took = |from: EntryTime, to: EntryTime| Duration::from_millis(to.0.saturating_sub(from.0)).as_secs_f64();
-        let durations = [
-            took(opening.detected, opening.opened),
-            took(opening.opened, decision.time),
-            took(decision.time, resumed),
-            took(opening.detected, resumed),
-        ];
-        for (phase, seconds) in PHASES.into_iter().zip(durations) {
-            self.0.recoveries.get_or_create(&[("phase", phase.to_owned())]).observe(seconds);
-        }
-        let restarted = decision.line.roles.iter().filter(|line| line.restarted).count();
-        self.0.restarted.inc_by(restarted as u64);
-        self.0.redone.inc_by(decision.undone.iter().map(|undone| undone.events).sum());
-        self.0.unaffected.inc_by(roles.saturating_sub(restarted) as u64);
-    }
-
     /// All metrics in the Prometheus text format.
     pub(crate) fn text(&self, values: GaugeValues) -> String {
         let (gauges, progress) = (&self.0.gauges, values.progress);
@@ -331,7 +261,6 @@ impl Metrics {
         let voters = progress.members.iter().filter(|member| member.voter).count();
         gauges.voters.set(gauge(voters as u64));
         gauges.learners.set(gauge((progress.members.len() - voters) as u64));
-        gauges.sessions.set(gauge(values.sessions as u64));
         for (status, count) in values.apps.by_status {
             gauges.app_sessions.get_or_create(&[("status", status.to_owned())]).set(gauge(count));
         }
@@ -424,19 +353,5 @@ impl Disk for MeasuredDisk {
 
     fn last(&self, table: Table) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
         self.disk.last(table)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn recovery_series_exist_before_the_first_recovery() {
-        let mut text = String::new();
-        encode(&mut text, &Metrics::new().0.registry).expect("text");
-        for phase in PHASES {
-            assert!(text.contains(&format!("rekindle_recovery_seconds_count{{phase=\"{phase}\"}} 0")), "{text}");
-        }
     }
 }

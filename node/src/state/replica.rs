@@ -9,10 +9,9 @@ use std::time::Instant;
 use rekindle_statemachine::apps::command::{AppCommand, AppEffect};
 use rekindle_statemachine::apps::model::AppClock;
 use rekindle_statemachine::apps::offloading::SessionRecord;
-use rekindle_statemachine::command::{AgentReport, Command, Entry, Reply};
+use rekindle_statemachine::command::{Command, Entry, Reply};
 use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{EntryTime, NodeId, RecoveryNumber, SessionId};
-use rekindle_statemachine::recovery::Stage;
+use rekindle_statemachine::ids::{EntryTime, NodeId};
 use rekindle_statemachine::{StateMachine, View};
 use tokio::sync::watch;
 
@@ -170,22 +169,15 @@ impl Replica {
     pub(crate) fn apply(&self, index: u64, entry: &Entry, records: Vec<SessionRecord>) -> Reply {
         let mut state = self.exclusive();
         let start = Instant::now();
-        let recovery = open_recovery(&state, entry).filter(|_| self.metrics.counts_recoveries());
         let due = state.app_index().next_due();
         let applied = state.apply_with(index, entry, records);
         self.metrics.applied(start);
-        if let Some((session, number)) = recovery
-            && let Some(session) = state.session(session)
-            && let Some(record) = session.recovery(number)
-        {
-            self.metrics.recovered(&record, session.roles.len());
-        }
         // Still under the lock: an agent that attaches sees either the effect or the state after it.
         self.hub.deliver(applied.effects);
         let app_event =
             |effect: &AppEffect| if let AppEffect::Event(it) = effect { Some(Arc::clone(it)) } else { None };
         let app_events: Vec<_> = applied.app_effects.iter().filter_map(app_event).collect();
-        // Entries about agents concern application sessions too.
+        // Entries about agents concern sessions too.
         let has_work = state.apps().unfinished() > 0 || state.apps().remnants().next().is_some();
         if !applied.app_effects.is_empty() || has_work {
             self.metrics.measured(&applied.app_effects);
@@ -194,9 +186,8 @@ impl Replica {
             }
             self.apps.deliver(index, state.apps(), applied.app_effects, |summary| self.metrics.app_finished(summary));
         }
-        if !applied.emitted.is_empty() || !app_events.is_empty() {
-            self.metrics.emitted(&applied.emitted);
-            self.journal.send_modify(|journal| journal.note(index, applied.emitted, app_events));
+        if !app_events.is_empty() {
+            self.journal.send_modify(|journal| journal.note(index, app_events));
         }
         if let Command::App(AppCommand::Erase(erasure)) = &entry.command {
             self.journal.send_modify(|journal| journal.erase(&erasure.sessions));
@@ -271,20 +262,4 @@ impl Replica {
 fn is_progress(entry: &Entry, effects: &[AppEffect]) -> bool {
     matches!(entry.command, Command::App(AppCommand::Report(_)))
         && effects.iter().all(|effect| matches!(effect, AppEffect::Changed(_) | AppEffect::Measured { .. }))
-}
-
-/// The recovery that an entry may complete.
-fn open_recovery<'a>(state: &StateMachine, entry: &'a Entry) -> Option<(&'a SessionId, RecoveryNumber)> {
-    let Command::Report(
-        AgentReport::AcknowledgeRestore { session, .. }
-        | AgentReport::ReportPosition { session, .. }
-        | AgentReport::FinishRole { session, .. },
-    ) = &entry.command
-    else {
-        return None;
-    };
-    let last = state.session(session)?.recoveries().next_back()?;
-    let open = matches!(last.stage, Stage::Gathering | Stage::Restoring);
-    // Number 0 is the launch.
-    (open && last.opening.number != RecoveryNumber::default()).then_some((session, last.opening.number))
 }

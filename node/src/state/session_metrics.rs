@@ -11,8 +11,6 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::summary::{Status, Summary};
-use rekindle_statemachine::command::Outcome;
-use rekindle_statemachine::events::{EmittedEvent, SessionEventKind};
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
 const FINAL_STATUSES: [(Status, &str); 5] = [
@@ -22,14 +20,11 @@ const FINAL_STATUSES: [(Status, &str); 5] = [
     (Status::TimedOut, "timed_out"),
     (Status::Terminated, "terminated"),
 ];
-/// The label `app` of a deployment file's session.
-const NO_APP: &str = "";
 
 #[derive(Default)]
 pub(crate) struct SessionMetrics {
     finished: Family<[(&'static str, String); 2], Counter>,
     queue_age: Family<[(&'static str, String); 1], Gauge<f64, AtomicU64>>,
-    paused_deployments: Gauge,
     /// When a scrape first found each session waiting for an agent. The state does not record that for a session that has run before.
     ready_since: Mutex<BTreeMap<(Generation, Epoch), EntryTime>>,
 }
@@ -40,8 +35,6 @@ impl SessionMetrics {
         registry.register("sessions_finished", help, self.finished.clone());
         let help = "How long the oldest queued session of an app has waited for max_concurrent or for an agent";
         registry.register_with_unit("app_queue_age", help, Unit::Seconds, self.queue_age.clone());
-        let help = "Paused sessions of deployment files";
-        registry.register("deployment_sessions_paused", help, self.paused_deployments.clone());
     }
 
     fn count(&self, app: &str, status: Status, sessions: u64) {
@@ -52,21 +45,6 @@ impl SessionMetrics {
 
     pub(super) fn app_finished(&self, summary: &Summary) {
         self.count(&summary.app, summary.status, 1);
-    }
-
-    pub(super) fn emitted(&self, emitted: &EmittedEvent) {
-        if let SessionEventKind::Ended { outcome, .. } = &emitted.event.kind {
-            let status = match outcome {
-                Outcome::Completed => Status::Completed,
-                Outcome::Failed => Status::Failed,
-                Outcome::Cancelled => Status::Cancelled,
-            };
-            self.count(NO_APP, status, 1);
-        }
-    }
-
-    pub(crate) fn set_paused_deployments(&self, sessions: usize) {
-        self.paused_deployments.set(i64::try_from(sessions).unwrap_or(i64::MAX));
     }
 
     /// Updates the series of apps before a scrape.
@@ -91,7 +69,7 @@ impl SessionMetrics {
             self.queue_age.get_or_create(&[("app", (*app).to_owned())]).set(age.as_secs_f64());
         }
         // Prometheus sees no increase in a series' first sample, so each series exists before its first session finishes.
-        for app in oldest.into_keys().chain([NO_APP]) {
+        for app in oldest.into_keys() {
             for (status, _) in FINAL_STATUSES {
                 self.count(app, status, 0);
             }

@@ -35,16 +35,6 @@ impl v1::AppSession {
 }
 
 impl v1::AppListRequest {
-    /// Whether this request excludes sessions of deployment files. Those are all listed on the first page.
-    pub fn is_only_for_apps(&self) -> bool {
-        !self.app.is_empty()
-            || !self.labels.is_empty()
-            || !self.page_token.is_empty()
-            || self.stranded
-            || self.retrying
-            || self.orphaned
-    }
-
     /// Whether a session's start and end are in the requested ranges. `ended_ms` is 0 if it is unfinished.
     pub fn covers_times(&self, started_ms: u64, ended_ms: u64) -> bool {
         let is_within = |time: u64, since: u64, until: u64| since <= time && (until == 0 || time < until);
@@ -141,6 +131,7 @@ pub fn summary(summary: Summary) -> v1::AppSession {
         key: summary.flow.key,
         priority: summary.flow.priority,
         orphaned_step_count: summary.orphans,
+        version: summary.versions.get("").cloned().unwrap_or_default(),
         ..v1::AppSession::default()
     }
 }

@@ -3,11 +3,8 @@
 //! Invariant: both conversions are exhaustive, so a new value does not compile until it has a number and a name. Decoding rejects an
 //! unknown number, and also 0, which means that the field is not set.
 
-use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 use rekindle_statemachine::access::Permission;
-use rekindle_statemachine::command::{Duty, Outcome};
-use rekindle_statemachine::recovery::{Scope, Stage};
-use rekindle_statemachine::spec::Strategy;
+use rekindle_statemachine::command::Duty;
 use thiserror::Error;
 
 use crate::v1;
@@ -41,35 +38,6 @@ pub enum EnumError {
         /// The number received.
         number: i32,
     },
-}
-
-/// What a session is doing, as clients see it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SessionPhase {
-    /// The session is launching.
-    Starting,
-    /// Every role may run.
-    Running,
-    /// A recovery is open.
-    Recovering,
-    /// Every role is done.
-    Completed,
-    /// The session could not continue.
-    Failed,
-    /// A client cancelled the session.
-    Cancelled,
-    /// The session waits for an operator.
-    Paused,
-}
-
-impl From<Outcome> for SessionPhase {
-    fn from(outcome: Outcome) -> Self {
-        match outcome {
-            Outcome::Completed => SessionPhase::Completed,
-            Outcome::Failed => SessionPhase::Failed,
-            Outcome::Cancelled => SessionPhase::Cancelled,
-        }
-    }
 }
 
 /// A node's role in its cluster, as reported by that node or by another one.
@@ -117,36 +85,6 @@ macro_rules! closed {
     };
 }
 
-closed!("mode", Mode = v1::Mode {
-    Restart = Restart "restart",
-    Checkpoint = Checkpoint "checkpoint",
-    Stateless = Stateless "stateless",
-    Replay = Replay "replay",
-});
-
-closed!("retention", Retention = v1::Retention {
-    Volatile = Volatile "volatile",
-    Retained = Retained "retained",
-    Durable = Durable "durable",
-});
-
-closed!("strategy", Strategy = v1::Strategy {
-    Protocol = Protocol "protocol",
-    OneForOne = OneForOne "one-for-one",
-    RestForOne = RestForOne "rest-for-one",
-    AllForOne = AllForOne "all-for-one",
-});
-
-closed!("phase of a session", SessionPhase = v1::SessionPhase {
-    Starting = Starting "starting",
-    Running = Running "running",
-    Recovering = Recovering "recovering",
-    Completed = Completed "completed",
-    Failed = Failed "failed",
-    Cancelled = Cancelled "cancelled",
-    Paused = Paused "paused",
-});
-
 closed!("duty of an agent", Duty = v1::Duty {
     Open = Open "open",
     Cordoned = Cordoned "cordoned",
@@ -157,32 +95,6 @@ closed!("right", Permission = v1::Right {
     Read = Read "read",
     Operate = Operate "operate",
     Admin = Admin "admin",
-});
-
-closed!("outcome", Outcome = v1::Outcome {
-    Completed = Completed "completed",
-    Failed = Failed "failed",
-    Cancelled = Cancelled "cancelled",
-});
-
-closed!("kind of failure", FailureKind = v1::FailureKind {
-    Worker = Worker "worker",
-    Supervisor = Supervisor "supervisor",
-    Host = Host "host",
-});
-
-closed!("scope of a recovery", Scope = v1::RecoveryScope {
-    Minimal = Minimal "minimal",
-    Affected = Affected "affected",
-    All = Everyone "everyone",
-});
-
-closed!("stage of a recovery", Stage = v1::RecoveryStage {
-    Gathering = Positions "positions",
-    Restoring = Restoring "restoring",
-    Resumed = Resumed "resumed",
-    Superseded = Superseded "superseded",
-    Abandoned = Abandoned "abandoned",
 });
 
 closed!("role of a node", NodeRole = v1::NodeRole {
@@ -222,16 +134,8 @@ mod tests {
 
     #[test]
     fn wire_enums_round_trip_and_reject_unknown_numbers() {
-        there_and_back::<Mode>(4);
-        there_and_back::<Retention>(3);
-        there_and_back::<Strategy>(4);
-        there_and_back::<SessionPhase>(7);
         there_and_back::<Duty>(3);
         there_and_back::<Permission>(3);
-        there_and_back::<Outcome>(3);
-        there_and_back::<FailureKind>(3);
-        there_and_back::<Scope>(3);
-        there_and_back::<Stage>(5);
         there_and_back::<NodeRole>(7);
     }
 }

@@ -8,7 +8,6 @@
 //!   retries one of them after an exception learns that its outcome is unknown;
 //! * a step that a failure undid is kept past the line. At the limit, the older half of those is deleted.
 
-use rekindle_protocol::mutants::Mutant;
 use serde::{Deserialize, Serialize};
 
 use crate::deployment::saved::SavedStep;
@@ -104,7 +103,6 @@ impl Steps {
 
     /// Deletes the steps that no rollback to `stable` or later can repeat.
     pub(crate) fn forget_before(&mut self, stable: u64) {
-        let stable = stable + u64::from(Mutant::StepForgottenEarly.is_injected());
         let passed = |known: &StepRecord| known.settled.is_some_and(|settled| settled < stable);
         for key in self.keys(|known| passed(known) && known.result.is_some()) {
             self.forget(&key);

@@ -62,29 +62,19 @@ fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<()
     struct Run {
         session: String,
         role: String,
-        incarnation: u64,
         /// Why the role is blocked; empty if it can continue.
         waiting: String,
-        /// Why a drain does not move the role.
-        #[serde(skip_serializing_if = "String::is_empty")]
-        stays: String,
     }
     let details = block_on(async { Ok(client(global)?.get_agent(agent, stale).await?) })?;
-    let run = |v1::AgentRole { session, role, incarnation, waiting, stays }| Run {
-        session,
-        role,
-        incarnation,
-        waiting,
-        stays,
-    };
+    let run = |v1::AgentRole { session, role, waiting }| Run { session, role, waiting };
     let runs = details.roles.into_iter().map(run).collect();
     let shown = AgentView { agent: Row::try_from(details.agent.unwrap_or_default())?, runs };
     output.value(&shown, |AgentView { agent, runs }| {
         let rows = runs.iter().map(|run| {
-            let Run { session, role, incarnation, waiting, .. } = run;
-            vec![session.clone(), role.clone(), incarnation.to_string(), waiting.clone()]
+            let Run { session, role, waiting } = run;
+            vec![session.clone(), role.clone(), waiting.clone()]
         });
-        let runs = tabulate(&["SESSION", "ROLE", "INCARNATION", "WAITS FOR"], rows);
+        let runs = tabulate(&["SESSION", "ROLE", "WAITS FOR"], rows);
         format!("{}\n\n{runs}", table(std::slice::from_ref(agent)))
     })
 }
@@ -108,9 +98,6 @@ fn assign(agent: &str, duty: Duty, waits: bool, global: &Global, output: &Output
         }
         let request = v1::CordonAgentRequest { agent: agent.to_owned(), duty: duty.to_wire(), ..Default::default() };
         client.cordon_agent(request).await?;
-        if duty == Duty::Draining {
-            report_unmoved(&client, agent).await?;
-        }
         if waits {
             await_drained(&client, agent).await?;
         }
@@ -126,13 +113,12 @@ fn assign(agent: &str, duty: Duty, waits: bool, global: &Global, output: &Output
 /// The roles that a drain names at a time.
 const MAX_LISTED: usize = 10;
 
-/// Waits until no role that can move is left, and names the remaining ones at intervals.
+/// Waits until no role is left, and names the remaining ones at intervals.
 async fn await_drained(client: &Client, agent: &str) -> Result<()> {
     const POLL_INTERVAL: Duration = Duration::from_millis(250);
     const POLLS_PER_REPORT: u64 = 40;
     for poll in 0_u64.. {
-        let mut details = client.get_agent(agent, false).await?;
-        details.roles.retain(|role| role.stays.is_empty());
+        let details = client.get_agent(agent, false).await?;
         if details.roles.is_empty() {
             break;
         }
@@ -148,26 +134,13 @@ async fn await_drained(client: &Client, agent: &str) -> Result<()> {
 }
 
 fn report_remaining(agent: &str, roles: &[v1::AgentRole]) {
-    for v1::AgentRole { session, role, waiting, .. } in roles.iter().take(MAX_LISTED) {
+    for v1::AgentRole { session, role, waiting } in roles.iter().take(MAX_LISTED) {
         let reason = if waiting.is_empty() { "is moving".to_owned() } else { format!("waits for {waiting}") };
         say(&shown(&format!("waiting for session {session}: role {role} {reason}")));
     }
     if roles.len() > MAX_LISTED {
         say(&shown(&format!("waiting for {} more roles; `agent show {agent}` lists all", roles.len() - MAX_LISTED)));
     }
-}
-
-/// Lists the roles that a drain will not move, so that the user does not wait for them.
-async fn report_unmoved(client: &Client, agent: &str) -> Result<()> {
-    let mut roles = client.get_agent(agent, false).await?.roles;
-    roles.retain(|role| !role.stays.is_empty());
-    for v1::AgentRole { session, role, stays, .. } in roles.iter().take(MAX_LISTED) {
-        say(&shown(&format!("note: role {role} of session {session} is not moved: it {stays}")));
-    }
-    if roles.len() > MAX_LISTED {
-        say(&format!("note: {} more are not moved; `agent show -o json` lists all", roles.len() - MAX_LISTED));
-    }
-    Ok(())
 }
 
 async fn agents(client: &Client) -> Result<Vec<v1::Agent>> {

@@ -42,7 +42,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rekindle-launch", &["rekindle-os", "rekindle-files", "rekindle-keeper", "rekindle-protocol"]),
     ("rekindle-wire", &["rekindle-protocol", "rekindle-statemachine"]),
     ("rekindle-app-core", &["rekindle-protocol", "rekindle-statemachine", "rekindle-wire"]),
-    ("rekindle-deployment-core", &["rekindle-protocol", "rekindle-statemachine", "rekindle-wire"]),
     (
         "rekindle-processes",
         &[
@@ -58,27 +57,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "rekindle-deployment",
-        &[
-            "rekindle-os",
-            "rekindle-processes",
-            "rekindle-blobs",
-            "rekindle-files",
-            "rekindle-keeper",
-            "rekindle-launch",
-            "rekindle-proto",
-            "rekindle-rpc",
-            "rekindle-protocol",
-            "rekindle-deployment-core",
-            "rekindle-net",
-            "rekindle-statemachine",
-            "rekindle-wire",
-        ],
-    ),
-    (
         "rekindle-agent",
         &[
-            "rekindle-deployment",
             "rekindle-processes",
             "rekindle-os",
             "rekindle-app-core",
@@ -91,7 +71,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-proto",
             "rekindle-rpc",
             "rekindle-protocol",
-            "rekindle-deployment-core",
             "rekindle-statemachine",
         ],
     ),
@@ -216,8 +195,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that must not depend on anything in `IMPURE`.
-const PURE: [&str; 5] =
-    ["rekindle-wire", "rekindle-app-core", "rekindle-protocol", "rekindle-statemachine", "rekindle-deployment-core"];
+const PURE: [&str; 4] = ["rekindle-wire", "rekindle-app-core", "rekindle-protocol", "rekindle-statemachine"];
 const IMPURE: [&str; 5] = ["tokio", "openraft", "tonic", "rocksdb", "tracing"];
 
 /// The direct dependencies of every workspace crate, excluding dev-dependencies.
@@ -309,35 +287,15 @@ fn no_crate_re_exports_another() {
     }
 }
 
-/// The agent's shell and the deployment core use only these modules of the state machine, and apply no log entry.
+/// The agent's shell uses only these modules of the state machine, and applies no log entry.
 #[test]
 fn the_agent_uses_only_the_types_of_the_state_machine() {
-    const ALLOWED_MODULES: &[&str] = &[
-        "agents",
-        "apps",
-        "backoff",
-        "command",
-        "effect",
-        "features",
-        "ids",
-        "spec",
-        "limits",
-        "printable",
-        "saved",
-        "traits",
-        "waiting",
-    ];
+    const ALLOWED_MODULES: &[&str] =
+        &["agents", "apps", "backoff", "command", "features", "ids", "spec", "limits", "printable", "saved", "traits"];
     let built = |path: &Path| {
-        [
-            "agent/deployment/core/src",
-            "agent/src",
-            "agent/deployment/src",
-            "agent/processes/src",
-            "agent/wire/src",
-            "foundation/blobs/src",
-        ]
-        .iter()
-        .any(|root| path.starts_with(root))
+        ["agent/src", "agent/processes/src", "agent/wire/src", "foundation/blobs/src"]
+            .iter()
+            .any(|root| path.starts_with(root))
     };
     for (path, code) in sources().into_iter().filter(|(path, _)| built(path)) {
         for (at, name) in code.match_indices("rekindle_statemachine::") {

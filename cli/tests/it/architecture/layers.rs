@@ -8,8 +8,6 @@ const CRATES: &[&str] = &[
     "agent",
     "agent/app-core",
     "agent/processes",
-    "agent/deployment",
-    "agent/deployment/core",
     "agent/keeper",
     "agent/wire",
     "cli",
@@ -42,7 +40,7 @@ const LAYERS: &[(&str, &str, &str)] = &[
     ),
     ("statemachine", "apps::", "model history state rules views"),
     ("agent/app-core", "", "journal channels interactions supervisor session hosting"),
-    ("agent", "", "error heap apps json_lines dispatch link agent"),
+    ("agent", "", "error heap apps json_lines link agent"),
     (
         "protocol",
         "recovery::",
@@ -62,19 +60,14 @@ const LAYERS: &[(&str, &str, &str)] = &[
          transfer recovery_start pause failure agent_loss position acknowledgement blocked deadlock finish cancel \
          checkpoint_request signal step emit release relocation checkpoint start",
     ),
-    ("agent/deployment", "", "inbox session::shutdown channel store worker session pending"),
 ];
 
 /// The crates whose import cycles are limited to [`MAX_CYCLE_FILES`].
 const SMALL_CYCLES: [&str; 3] = ["statemachine", "agent/app-core", "clients/rust-sdk"];
 const MAX_CYCLE_FILES: usize = 5;
 
-/// A crate, its part of the deployment engine, and the dispatch and codec modules that may import it. "" is the crate's root.
-const DEPLOYMENT: &[(&str, &str, &[&str])] = &[
-    ("statemachine", "deployment", &["", "command", "machine", "codec"]),
-    ("node", "services::deployment", &["services::dispatch"]),
-    ("cli", "commands::deployment", &["commands::dispatch"]),
-];
+/// The modules of the state machine that may import the reader of stored deployments. "" is the crate's root.
+const READERS: [&str; 4] = ["", "command", "machine", "codec"];
 
 fn sources(name: &str) -> Files {
     imports::read(&root().join(name).join("src"))
@@ -132,18 +125,12 @@ fn import_cycles_within_a_layer_are_small() {
 }
 
 #[test]
-fn only_dispatch_and_codecs_import_the_deployment_engine() {
-    for (name, engine, allowed) in DEPLOYMENT {
-        let graph = Graph::of(&sources(name));
-        let entering: Vec<_> =
-            graph.imports().filter(|(from, to)| is_within(to, engine) && !is_within(from, engine)).collect();
-        assert!(!entering.is_empty(), "{name} has no `{engine}`");
-        for (from, to) in entering {
-            assert!(allowed.iter().any(|module| is_within(from, module)), "{name}: {from} -> {to}");
-        }
-    }
-    // The agent starts both engines, and passes the leader's messages to them.
-    for (file, _) in sources("agent").iter().filter(|(_, text)| text.contains("rekindle_deployment")) {
-        assert!(["lib.rs", "agent.rs", "dispatch.rs"].contains(&file.as_str()), "agent: {file}");
+fn only_dispatch_and_codecs_import_the_rules_of_stored_deployments() {
+    let graph = Graph::of(&sources("statemachine"));
+    let entering: Vec<_> =
+        graph.imports().filter(|(from, to)| is_within(to, "deployment") && !is_within(from, "deployment")).collect();
+    assert!(!entering.is_empty());
+    for (from, to) in entering {
+        assert!(READERS.iter().any(|module| is_within(from, module)), "{from} -> {to}");
     }
 }

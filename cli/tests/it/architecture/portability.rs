@@ -32,10 +32,8 @@ const LINUX_ONLY: [&str; 21] = [
 ];
 
 /// Code that runs only for hosted workers, which other systems refuse.
-const HOSTING: [&str; 7] = [
+const HOSTING: [&str; 5] = [
     "agent/keeper/",
-    "agent/deployment/src/session/actor/describe.rs",
-    "agent/deployment/src/worker/mod.rs",
     "agent/processes/src/launcher/orphans.rs",
     "agent/src/apps/code/container.rs",
     "agent/src/apps/memory.rs",

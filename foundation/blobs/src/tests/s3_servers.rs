@@ -53,7 +53,7 @@ fn answer(mut stream: &TcpStream, objects: &Objects) {
 
 fn open(variables: impl IntoIterator<Item = (String, String)>) -> Result<Blobs, String> {
     let url = "s3://checkpoints/jobs";
-    Ok(Blobs::new(Backend::Bucket(Bucket::with(variables, url)?), url, PathBuf::new()))
+    Ok(Blobs::new(Backend::Bucket(Bucket::with(variables, url)?), url))
 }
 
 fn with(endpoint: &str, name: &str, value: &str) -> HashMap<String, String> {
@@ -62,8 +62,8 @@ fn with(endpoint: &str, name: &str, value: &str) -> HashMap<String, String> {
     variables
 }
 
-async fn save(blobs: &Blobs) -> Result<Blob, SaveError> {
-    blobs.save(&session("s"), ROLE, name(1), &json(9), 1 << 10).await
+async fn save(blobs: &Blobs) -> Result<Blob, String> {
+    blobs.save(&session("s"), name(1), 9).await
 }
 
 #[tokio::test]
@@ -85,7 +85,7 @@ async fn a_missing_bucket_is_an_outage_and_the_error_names_it() {
     let is_named =
         |why: &str| why.starts_with("s3://checkpoints/jobs: NoSuchBucket: It is not there") && !why.contains('\n');
     assert!(matches!(&fetched, Err(FetchError::Failed(why)) if is_named(why)), "{fetched:?}");
-    assert!(matches!(save(&blobs).await, Err(SaveError::Failed(why)) if is_named(&why)));
+    assert!(matches!(save(&blobs).await, Err(why) if is_named(&why)));
     *objects.lock().expect("no panic") = bucket;
     blobs.text(&session("s"), ROLE, &saved).await.expect("it was never lost");
 }

@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use rekindle_proto::status::RequestError;
+use rekindle_statemachine::command::Reply;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
 
 use super::errors::stopping;
-use super::submission::{Committed, Submission};
+use super::submission::Submission;
 use crate::raft::log_command::LogCommand;
 use crate::raft::types::Raft;
 
@@ -28,7 +29,7 @@ const LINGER: Duration = Duration::from_millis(10);
 /// How many times to yield to other tasks before closing a group.
 const MAX_YIELDS: usize = 4;
 
-type Answer = Result<Committed, RequestError>;
+type Answer = Result<Reply, RequestError>;
 type ReplySender = oneshot::Sender<Vec<Answer>>;
 type GroupRequest = (Vec<LogCommand>, ReplySender);
 

@@ -27,12 +27,6 @@ use crate::raft::types::{Raft, TypeConfig};
 
 const STALE_LOOKUP: Reply = Reply::Rejected(Rejection::App(Refusal::StaleLookup));
 
-/// The index and reply of an applied entry.
-pub(crate) struct Committed {
-    pub(crate) index: u64,
-    pub(crate) reply: Reply,
-}
-
 /// A batch of submitted entries.
 pub(crate) struct Submission {
     raft: Raft,
@@ -53,11 +47,11 @@ impl Submission {
     }
 
     /// The results, in the same order, each when its entry is applied.
-    pub(crate) fn answers(self) -> impl Stream<Item = Result<Committed, RequestError>> + Send + Unpin + use<> {
+    pub(crate) fn answers(self) -> impl Stream<Item = Result<Reply, RequestError>> + Send + Unpin + use<> {
         stream::unfold(self, async |mut submission| Some((submission.next().await?, submission))).fuse().boxed()
     }
 
-    async fn next(&mut self) -> Option<Result<Committed, RequestError>> {
+    async fn next(&mut self) -> Option<Result<Reply, RequestError>> {
         loop {
             self.entries.front()?;
             if self.given_up {
@@ -78,7 +72,7 @@ impl Submission {
                 Ok(Some(Ok(Ok(written)))) if written.response == STALE_LOOKUP => {
                     Err(RequestError::NotLeader { leader: None })
                 }
-                Ok(Some(Ok(Ok(written)))) => Ok(Committed { index: written.log_id.index, reply: written.response }),
+                Ok(Some(Ok(Ok(written)))) => Ok(written.response),
                 Ok(Some(Ok(Err(error)))) => Err(RequestError::OutcomeUnknown { message: error.to_string() }),
                 Ok(Some(Err(error))) => Err(error),
                 Ok(None) => Err(stopping()),

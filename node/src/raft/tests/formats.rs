@@ -17,6 +17,7 @@ use rekindle_statemachine::ids::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::recorded;
 use crate::backup;
 use crate::membership::participation::{self, ClusterIdentity};
 use crate::membership::peers;
@@ -27,9 +28,6 @@ use crate::raft::store::snapshot_receiver::Header;
 use crate::raft::store::{log_store, snapshots};
 use crate::raft::types::{LogEntry, LogId, Members, Membership, SnapshotMeta, TypeConfig, Vote};
 use crate::raft::{MESSAGE, SNAPSHOT_HEADER};
-
-#[path = "../../../../proto/src/payload/tests/recorded.rs"]
-mod recorded;
 
 fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, format: Format, value: &T) {
     recorded::check(name, value, &format.encode(value), |bytes| format.decode(bytes).ok());

@@ -23,14 +23,14 @@ use futures::{StreamExt, TryStreamExt};
 use rekindle_proto::convert::{apps as convert, request};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, SignalRequest, Start};
+use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, Refusal, SignalRequest, Start};
 use rekindle_statemachine::apps::flow::{Debounce, Flow};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::saved::Restore;
 use rekindle_statemachine::apps::session::Binding;
 use rekindle_statemachine::apps::trace::TraceContext;
-use rekindle_statemachine::command::{Command, Reply};
+use rekindle_statemachine::command::{Command, Rejection, Reply};
 use rekindle_statemachine::ids::{RequestId, SessionId};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -38,13 +38,13 @@ use self::revisions::manifest::Coverage;
 use self::revisions::{compatibility, listing, manifest, recovery_table, sizes, upgrades};
 use self::scheduler::placement::Placement;
 use self::sessions::{
-    callbacks, exports, follow, interface, lookup, repairs, resolutions, rewinds, same_input, search, signal_types,
-    signals, snapshots, waiting,
+    callbacks, exports, follow, imports, interface, lookup, repairs, resolutions, rewinds, same_input, search,
+    signal_types, signals, snapshots, stored, waiting,
 };
-use self::workers::{acceptance, candidates, registration, runs, status};
+use self::workers::{acceptance, candidates, registration, runs, shares, standings, status};
 use super::Answer;
 use super::authorization::{Caller, Export};
-use super::cluster::ClusterService;
+use super::cluster::{ClusterService, accepted};
 use crate::runtime::threads::run_blocking;
 
 #[derive(Clone)]
@@ -60,21 +60,6 @@ fn started(reply: AppReply) -> v1::AppStartReply {
 }
 
 impl AppsService {
-    /// Pauses a session of a deployment file. Returns false if the id is not that of such a session.
-    async fn pause_deployment(
-        &self,
-        caller: &Caller,
-        id: RequestId,
-        request: &v1::AppControlRequest,
-    ) -> Result<bool, RequestError> {
-        let (session, reason) = (SessionId(request.id.clone()), request.reason.clone());
-        self.cluster.before_reading(false).await?;
-        if self.cluster.replica.view().session_with_protocol(&session).is_err() {
-            return Ok(false);
-        }
-        self.cluster.change(caller, Ok((id, Command::PauseSession { session, reason }))).await.and(Ok(true))
-    }
-
     /// Serves `Wait`, but leaves references to the blob store in the session.
     async fn wait_without_blobs(&self, request: Request<v1::AppWaitRequest>) -> Result<v1::AppSession, RequestError> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
@@ -94,6 +79,12 @@ impl AppsService {
         match &command {
             AppCommand::Send { id, .. } | AppCommand::Callback { id, .. } => rollouts.announce(id),
             AppCommand::Signal(signal) => rollouts.announce(&signal.id),
+            AppCommand::Control { id, action, .. } => {
+                if let Some(stored) = stored::find(&self.cluster, id)? {
+                    let reply = self.cluster.submit(caller, request, stored.control(*action)?).await?;
+                    return accepted(reply).map(|_| AppReply::Done);
+                }
+            }
             _ => {}
         }
         // The commands that only prepare a change have no request id.
@@ -101,8 +92,21 @@ impl AppsService {
             Some(operation) => AppCommand::Operate(Box::new(operation.clone()), Box::new(command)),
             None => command,
         };
-        match self.cluster.submit(caller, request, Command::App(command)).await?.reply {
+        self.submit(caller, request, Command::App(command)).await
+    }
+
+    async fn submit(
+        &self,
+        caller: &Caller,
+        request: Option<RequestId>,
+        command: Command,
+    ) -> Result<AppReply, RequestError> {
+        match self.cluster.submit(caller, request, command).await? {
             Reply::App(reply) => Ok(reply),
+            Reply::Rejected(Rejection::App(Refusal::UnknownSession(id))) => {
+                let stored = stored::find(&self.cluster, &id)?;
+                Err(stored.map_or_else(|| Refusal::UnknownSession(id).into(), |stored| stored.refusal()))
+            }
             Reply::Rejected(rejection) => Err(rejection.into()),
             _ => Err(RequestError::invalid("the request id was used for another request")),
         }
@@ -120,10 +124,15 @@ impl v1::applications_server::Applications for AppsService {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.leading()?;
         let schemas = request.schemas.clone();
+        let version = manifest::version(&self.cluster, &request);
         let mut spec = manifest::revision(&self.cluster, &caller, request, Coverage::Whole).await?;
         interface::attach(&mut spec, schemas)?;
+        spec.version.clone_from(&version);
+        for workflow in spec.protocols_mut() {
+            workflow.version.clone_from(&version);
+        }
         let app = spec.app.clone();
-        let warnings = spec.schedules.iter().filter_map(schedules::warning).collect();
+        let mut warnings: Vec<_> = spec.schedules.iter().filter_map(schedules::warning).collect();
         // Validate before proposing: a rejected entry stays in the log, and an invalid environment may contain a secret's value.
         let commit = |spec: RevisionSpec| async {
             spec.check()?;
@@ -132,7 +141,8 @@ impl v1::applications_server::Applications for AppsService {
         };
         match values::commit_revision(&self.cluster, spec, commit).await? {
             AppReply::Deployed { revision, created } => {
-                Ok(Response::new(v1::DeployReply { app, revision, created, warnings }))
+                warnings.extend(standings::held_upload(self.cluster.replica.state().apps(), &app, &version));
+                Ok(Response::new(v1::DeployReply { app, revision, created, warnings, version }))
             }
             other => Err(Status::internal(format!("unexpected reply to a deployment: {other:?}"))),
         }
@@ -208,6 +218,12 @@ impl v1::applications_server::Applications for AppsService {
         Ok(Response::new(run_blocking(|| interface::allowed(&self.cluster, &found))))
     }
 
+    async fn release(&self, request: Request<v1::ReleaseRequest>) -> Answer<v1::ReleaseReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        shares::release(&self.cluster, &request, |command| self.commit(&caller, None, command)).await?;
+        Ok(Response::new(v1::ReleaseReply {}))
+    }
+
     async fn delete_app(&self, request: Request<v1::DeleteAppRequest>) -> Answer<v1::DeleteAppReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         self.commit(&caller, None, AppCommand::DeleteApp { app: request.app }).await?;
@@ -221,14 +237,18 @@ impl v1::applications_server::Applications for AppsService {
         self.cluster.check_capacity(&id.0)?;
         let run = Some(&request.run_registration).filter(|registration| !registration.is_empty());
         let pin = run.map(|run| runs::pin(&self.cluster, &caller, run, &id)).transpose()?;
-        let binding = Binding { pin, ..Binding::default() };
+        let is_free = pin.is_none() && request.revision == 0;
+        let choice = shares::choose(&self.cluster, (&request.app, &id), request.versions, is_free).await?;
+        let versions = choice.as_ref().map(|choice| choice.versions.clone()).unwrap_or_default();
+        let binding = Binding { pin, versions, ..Binding::default() };
+        let preferred = (binding.holder(), choice.as_deref());
         let network =
-            sizes::for_start(&self.cluster, (&request.app, request.revision), binding.holder(), &request.sizes).await?;
+            sizes::for_start(&self.cluster, (&request.app, request.revision), preferred, &request.sizes).await?;
         let host = {
             let (hosts, state) = (self.cluster.replica.apps().hosts(), self.cluster.replica.state());
             state
                 .apps()
-                .resolve_for(&request.app, binding.holder())
+                .resolve_for(&request.app, binding.holder(), choice.as_deref())
                 .ok()
                 .and_then(|(_, spec)| Placement::new(&state, hosts).choose(&id, spec, &binding))
         };
@@ -255,6 +275,7 @@ impl v1::applications_server::Applications for AppsService {
             debounce,
             apps: caller.access()?.apps,
             pin: binding.pin,
+            choice,
             sessions: caller.access()?.sessions,
         };
         if let Some(reply) = erasure::intercept_upload(&self.cluster, &start, &input).await? {
@@ -363,9 +384,6 @@ impl v1::applications_server::Applications for AppsService {
     async fn control(&self, request: Request<v1::AppControlRequest>) -> Answer<v1::AppControlReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         let (request_id, action) = (request::request_id(&request.request_id)?, request.action());
-        if action == v1::AppAction::Pause && self.pause_deployment(&caller, request_id, &request).await? {
-            return Ok(Response::new(v1::AppControlReply::default()));
-        }
         let mut reply = v1::AppControlReply::default();
         let has_choices = [&request.keep, &request.ask_again, &request.confirm].iter().any(|it| !it.is_empty());
         if action == v1::AppAction::ResumeRepair || has_choices {
@@ -433,6 +451,10 @@ impl v1::applications_server::Applications for AppsService {
         caller.check_app_access(&request.app)?;
         caller.refuse_worker("start a session from a snapshot")?;
         self.cluster.check_capacity(&request.id)?;
+        if imports::is_import(&request) {
+            caller.check_session_access(&request.id)?;
+            return Ok(Response::new(started(imports::import(self, &caller, request).await?)));
+        }
         let prefixes = (caller.access()?.apps, caller.access()?.sessions);
         let commit = |mut restore: Restore| {
             (restore.saved.apps, restore.saved.sessions) = prefixes;

@@ -1,10 +1,9 @@
-//! The stream between an agent and the leader.
+//! The stream on which an agent holds its lease.
 //!
 //! Invariants
 //! * only the leader has such streams, and it closes them when it loses leadership;
 //! * a lease is granted only while no other node can be leader;
-//! * a running lease can be taken over only with its holder's token, even after a change of leader;
-//! * an agent that attaches receives every outstanding directive, then every new one, in order.
+//! * a running lease can be taken over only with its holder's token, even after a change of leader.
 
 mod attached;
 pub(crate) mod exit;
@@ -17,17 +16,16 @@ use futures::{StreamExt, stream};
 use rekindle_net::log_throttle::LogThrottle;
 use rekindle_net::secret::same;
 use rekindle_os::load::Load;
-use rekindle_proto::convert::disk;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as FromAgent;
 use rekindle_proto::v1::agents_server;
 use rekindle_proto::v1::node_message::Kind as FromNode;
-use rekindle_statemachine::Outstanding;
+use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::access::TokenDigest;
 use rekindle_statemachine::agents::Agent;
 use rekindle_statemachine::command::{Command, Duty, Rejection, Reply};
-use rekindle_statemachine::ids::{AgentId, AgentInstance, SessionId, StoreId};
+use rekindle_statemachine::ids::{AgentId, AgentInstance, StoreId};
 use rekindle_statemachine::traits::AgentProfile;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -37,13 +35,13 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use self::attached::Attached;
 use super::keys;
 use super::observer::Observed;
-use crate::leases::Leases;
+use crate::leases::{Holder, Leases};
 use crate::membership::feature_level::Levels;
 use crate::membership::participation::{ClusterIdentity, Participation};
 use crate::membership::peer_info::level_from_wire;
 use crate::raft::consensus::Consensus;
 use crate::runtime::clock::millis;
-use crate::state::hub::{AgentReceiver, AgentSender, Hub, Message, OrderUpdate, Outbound, dismissal};
+use crate::state::hub::{AgentSender, Hub, Message, dismissal};
 use crate::state::replica::Replica;
 
 /// How long a new stream may take to send its `hello`.
@@ -51,8 +49,6 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Domain separation for the digest of an agent's token.
 const TOKEN_CONTEXT: &str = "rekindle local supervisor's token";
 const MAX_TOKEN_BYTES: usize = 64;
-/// Sessions that an agent may ask about with one renewal.
-const MAX_SESSIONS_PER_RENEWAL: usize = 64;
 
 /// Serves agents.
 #[derive(Clone)]
@@ -67,15 +63,6 @@ pub(crate) struct AgentsService {
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
     pub(crate) participation: Arc<Participation>,
-}
-
-/// The sender for a newly attached agent, and what the agent receives, in this order.
-struct Opened {
-    sender: AgentSender,
-    granted: v1::Granted,
-    /// The directives outstanding when the agent attached, built lazily as it reads them.
-    outstanding: Outstanding,
-    later: AgentReceiver,
 }
 
 impl agents_server::Agents for AgentsService {
@@ -127,7 +114,7 @@ impl AgentsService {
         }
         let token = (!hello.token.is_empty()).then(|| TokenDigest(blake3::derive_key(TOKEN_CONTEXT, &hello.token)));
         if hello.exiting {
-            self.may_hold(&agent, instance, token, StoreId(hello.store))?;
+            self.may_hold(&agent, instance, token)?;
             exit::end_lease(&self.consensus, &self.leases, (agent, instance)).await?;
             return Ok(dismissed(None));
         }
@@ -138,48 +125,28 @@ impl AgentsService {
         self.consensus.await_served_level().await?;
         self.levels.admit_agent(&agent, instance, level_from_wire(hello.highest_level))?;
         self.leases.learn(self.replica.state().lease_ttl_ms());
-        self.may_hold(&agent, instance, token, StoreId(hello.store))?;
-        if let Some(disk) = hello.on_disk
-            && self.is_older(&agent, StoreId(hello.store), disk)
-        {
-            return Ok(dismissed_with(v1::Dismissed { disk_is_older: true, ..dismissal(None) }));
-        }
+        self.may_hold(&agent, instance, token)?;
         let capacity = Some(hello.capacity).filter(|capacity| *capacity > 0);
         let traits = AgentProfile { labels: hello.labels.into_iter().collect(), capacity };
         let register = Command::RegisterAgent {
             agent: agent.clone(),
             instance,
             address: hello.address,
-            store: StoreId(hello.store),
+            store: StoreId::NONE,
             traits,
         };
         self.register(&agent, instance, register, token).await?;
-        if !self.leases.renew((agent.clone(), instance), Instant::now()) {
+        let holder = (agent, instance);
+        if !self.leases.renew(holder.clone(), Instant::now()) {
             return Ok(dismissed(None));
         }
-        self.leases.note_load(&(agent.clone(), instance), Load(hello.load));
-        self.leases.note_blobs(&(agent.clone(), instance), hello.blobs);
-        self.leases.note_key(&(agent.clone(), instance), hello.key);
-        let Opened { sender, granted, outstanding, later } = self.open(&agent, instance)?;
-        let (replica, orders_of) = (Arc::clone(&self.replica), agent.clone());
-        let order_update = move |session: &SessionId| {
-            let (known, mut order) = {
-                let state = replica.state();
-                (state.session(session).is_some(), state.order(&orders_of, session))
-            };
-            // The directive is built here, after releasing the state, so that entries can be applied meanwhile.
-            match order.next() {
-                Some(order) => OrderUpdate::Order(Box::new(order)),
-                None if known => OrderUpdate::Nothing,
-                None => OrderUpdate::Forgotten,
-            }
-        };
-        let queue_key = Arc::from(agent.0.as_str());
-        let attached = Attached { service: self.clone(), agent, instance, queue_key, term, sender };
-        self.tasks.spawn(attached.serve(inbound));
-        let outstanding = outstanding.map(|order| Outbound::Order(Box::new(order)));
-        let first = [Outbound::Other(FromNode::Granted(granted))].into_iter().chain(outstanding);
-        Ok(later.after(stream::iter(first), order_update))
+        self.leases.note_load(&holder, Load(hello.load));
+        self.leases.note_blobs(&holder, hello.blobs);
+        self.leases.note_key(&holder, hello.key);
+        let (sender, messages) = AgentSender::new(instance);
+        self.open(&holder, &sender)?;
+        self.tasks.spawn(Attached { service: self.clone(), holder, term, sender }.serve(inbound));
+        Ok(messages)
     }
 
     /// Refuses an agent of another cluster.
@@ -199,17 +166,6 @@ impl AgentsService {
         })
     }
 
-    /// Whether the agent's disk lacks data that the log says it had.
-    fn is_older(&self, agent: &AgentId, store: StoreId, disk: v1::OnDisk) -> bool {
-        let disk = disk::from_wire(disk);
-        let state = self.replica.state();
-        let missing = state.missing_on_disk(agent, store, &disk);
-        if let Some((session, role)) = missing {
-            tracing::warn!(%agent, %session, role = role.0, "an agent's disk is an outdated copy");
-        }
-        missing.is_some()
-    }
-
     /// The agent process that took over the lease from the instance `held`, if any.
     fn successor(&self, agent: &AgentId, [instance, held]: [AgentInstance; 2]) -> Option<Agent> {
         let state = self.replica.state();
@@ -224,7 +180,6 @@ impl AgentsService {
         agent: &AgentId,
         instance: AgentInstance,
         token: Option<TokenDigest>,
-        store: StoreId,
     ) -> Result<(), RequestError> {
         let (known, shown) = {
             let state = self.replica.state();
@@ -234,8 +189,8 @@ impl AgentsService {
         let holder = (agent.clone(), known.instance);
         let own = match shown {
             Some(shown) => token.is_some_and(|token| same(&shown.0, &token.0)),
-            // A holder without a recorded token is identified by its instance or its data directory.
-            None => known.instance == instance || (store != StoreId::NONE && known.store == store),
+            // A holder without a recorded token is identified by its instance.
+            None => known.instance == instance,
         };
         // An expired lease is kept only until another process requests it.
         if own || self.leases.is_over(&holder, Instant::now()) {
@@ -298,59 +253,36 @@ impl AgentsService {
         self.replica.state().agent(agent).is_some_and(|known| known.instance == instance)
     }
 
-    /// Filters `sessions` down to those that were started and have since been deleted, according to the applied log.
-    fn forgotten(&self, mut sessions: Vec<v1::KeptSession>) -> Vec<v1::KeptSession> {
-        sessions.truncate(MAX_SESSIONS_PER_RENEWAL);
-        self.replica.with_state(|state, applied| {
-            let stands = |kept: &v1::KeptSession| {
-                let id = SessionId(kept.session.clone());
-                match state.session(&id) {
-                    Some(known) => known.generation.0 == kept.generation,
-                    // A read error does not prove deletion.
-                    None => self.consensus.history().find(state.apps(), &id).map_or(true, |archived| {
-                        archived.is_some_and(|finished| finished.generation.0 == kept.generation)
-                    }),
-                }
-            };
-            // A generation is the index of the session's first entry. Until that is applied, absence does not prove deletion.
-            sessions.retain(|kept| kept.generation <= applied && !stands(kept));
-        });
-        sessions
-    }
-
-    /// Grants the lease. Holds the state lock, so no directive is missed between the outstanding and the later ones.
-    fn open(&self, agent: &AgentId, instance: AgentInstance) -> Result<Opened, RequestError> {
+    /// Grants the lease. Holds the state lock, so that no later dismissal or change of duty is missed.
+    fn open(&self, holder: &Holder, sender: &AgentSender) -> Result<(), RequestError> {
+        let (agent, instance) = holder;
         let state = self.replica.state();
-        if state.agent(agent).is_none_or(|known| known.instance != instance) {
+        if state.agent(agent).is_none_or(|known| known.instance != *instance) {
             return Err(Rejection::UnknownAgent(agent.clone()).into());
         }
-        let outstanding = state.outstanding(agent);
-        let (sender, later) = AgentSender::new(instance);
-        let granted = v1::Granted {
-            number: 0,
-            ttl_ms: millis(self.leases.ttl()),
-            node_id: self.consensus.id().0,
-            outstanding: u32::try_from(outstanding.len()).unwrap_or(u32::MAX),
-            settled: state.has_settled(agent),
-            forgotten: Vec::new(),
-            cluster: self.participation.affiliation().identity().map(ClusterIdentity::to_wire).unwrap_or_default(),
-            members: self.consensus.member_endpoints(),
-            agent_keys: keys::of_agents(&state, &self.leases, &(agent.clone(), instance)),
-        };
+        let cluster = self.participation.affiliation().identity().map(ClusterIdentity::to_wire).unwrap_or_default();
+        sender.grant(v1::Granted { cluster, ..self.grant(&state, holder) });
         if state.duty(agent) == Duty::Draining {
             sender.assign(Duty::Draining);
         }
-        self.hub.attach(agent, &sender);
-        Ok(Opened { sender, granted, outstanding, later })
+        self.hub.attach(agent, sender);
+        Ok(())
+    }
+
+    /// The fields that every grant has.
+    fn grant(&self, state: &StateMachine, holder: &Holder) -> v1::Granted {
+        v1::Granted {
+            ttl_ms: millis(self.leases.ttl()),
+            node_id: self.consensus.id().0,
+            members: self.consensus.member_endpoints(),
+            agent_keys: keys::of_agents(state, &self.leases, holder),
+            ..v1::Granted::default()
+        }
     }
 }
 
 /// The stream for an agent whose lease has ended: only a dismissal.
 fn dismissed(superseded_by: Option<&Agent>) -> BoxStream<'static, Message> {
-    dismissed_with(dismissal(superseded_by))
-}
-
-fn dismissed_with(dismissed: v1::Dismissed) -> BoxStream<'static, Message> {
-    let kind = Some(FromNode::Dismissed(dismissed));
+    let kind = Some(FromNode::Dismissed(dismissal(superseded_by)));
     stream::iter([Ok(v1::NodeMessage { kind })]).boxed()
 }

@@ -6,14 +6,11 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
-use rekindle_proto::convert::view;
 use rekindle_proto::v1;
-use rekindle_proto::v1::session_event::Kind;
 use rekindle_statemachine::access::Access;
-use rekindle_statemachine::events::{EmittedEvent, SessionEventKind};
+use rekindle_statemachine::apps::events::Kind;
 use tokio::time::Instant;
 
 use super::keys::{self, PeerKeys};
@@ -26,7 +23,7 @@ use crate::services::apps::sessions::search::open_steps_by_app;
 use crate::services::apps::workers::status::apps_without_workers;
 use crate::state::app_metrics::retry_candidates;
 use crate::state::capacity::Capacity;
-use crate::state::journal::{Compacted, Event};
+use crate::state::journal::{Compacted, IndexedEvent};
 use crate::state::metrics::{AppFigures, GaugeValues};
 use crate::state::replica::Replica;
 
@@ -45,21 +42,30 @@ pub(crate) struct Observed {
     pub(super) peer_keys: PeerKeys,
 }
 
-/// A completed recovery, after which the session runs again.
+/// A recovery that the cluster has recorded.
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    /// Name of the session.
+    /// The id of the session.
     pub session: String,
     /// The session's generation.
     pub generation: u64,
-    /// When the session started, in milliseconds of cluster time.
-    pub started_at_ms: u64,
-    /// The session's age. The recovery's times are relative to the session's start.
-    pub age: Duration,
-    /// Name of its protocol.
-    pub protocol: String,
-    /// The details of the recovery.
-    pub recovery: v1::Recovery,
+    /// The app, or `APP.WORKFLOW`.
+    pub app: String,
+    /// The role that failed; `None` if the session's agent was lost.
+    pub role: Option<String>,
+    /// The index of the entry that recorded it.
+    pub revision: u64,
+}
+
+fn recovered((revision, event): &IndexedEvent) -> Option<Recovered> {
+    let Kind::Recovery { role, .. } = &event.kind else { return None };
+    Some(Recovered {
+        session: event.id.0.clone(),
+        generation: event.generation.0,
+        app: event.app.clone(),
+        role: role.clone(),
+        revision: *revision,
+    })
 }
 
 impl Observed {
@@ -81,22 +87,6 @@ impl Observed {
             replication: ReplicationWatch::default(),
             peer_keys: PeerKeys::default(),
         }
-    }
-
-    fn recovered(&self, emitted: &EmittedEvent) -> Option<Recovered> {
-        if !matches!(emitted.event.kind, SessionEventKind::Resumed { .. }) || self.consensus.leading().is_err() {
-            return None;
-        }
-        // A session's initial launch maps to a different kind of event.
-        let Kind::Resumed(recovery) = view::emitted(&self.replica.view(), emitted).kind? else { return None };
-        (!recovery.forgotten).then(|| Recovered {
-            session: emitted.session.0.clone(),
-            generation: emitted.generation.0,
-            started_at_ms: emitted.started.0,
-            age: Duration::from_millis(self.replica.entry_time().0.saturating_sub(emitted.started.0)),
-            protocol: emitted.image().name.clone(),
-            recovery,
-        })
     }
 }
 
@@ -131,8 +121,6 @@ impl Observer {
         // A node that cannot read its history reports that itself.
         let open_steps = leads.then(|| open_steps_by_app(view.apps(), consensus.history()).ok()).flatten();
         replica.metrics().apps().observe_open_steps(view.apps(), &open_steps.unwrap_or_default());
-        of_sessions.set_paused_deployments(view.sessions().filter(|session| session.paused.is_some()).count());
-        let sessions = view.sessions().count();
         drop(view);
         let lease_ages = if leads { leases.ages(Instant::now()) } else { Vec::new() };
         let takes_work = consensus.takes_work().is_ok();
@@ -143,7 +131,6 @@ impl Observer {
             can_work: leads && problems.iter().all(|problem| !problem.outage),
             problems: verdict::CODES.map(|code| (code, problems.iter().any(|problem| problem.code == code))).to_vec(),
             applied,
-            sessions,
             apps,
             takes_work,
             queues: consensus.queues(),
@@ -152,24 +139,21 @@ impl Observer {
         })
     }
 
-    /// Streams the recoveries that complete from now on while this node leads, even if they began under another leader.
-    /// A slow consumer misses some.
+    /// Streams the recoveries that are recorded from now on while this node leads. A slow consumer misses some.
     pub fn recoveries(&self) -> impl Stream<Item = Recovered> + Send + use<> {
         let replica = self.0.upgrade().map(|observed| Arc::clone(&observed.replica));
         let begin = replica.map(|replica| (self.clone(), replica.journal(), *replica.applied().borrow()));
         let some = stream::unfold(begin, async |place| {
             let (observer, mut journal, after) = place?;
-            let noted = journal.borrow_and_update().after(after, false);
+            let noted = journal.borrow_and_update().after(after);
             let (noted, after) = noted.map_or_else(|Compacted(until)| (Vec::new(), until), |noted| (noted, after));
             if noted.is_empty() {
                 journal.changed().await.ok()?;
             }
-            let node = observer.0.upgrade()?;
-            let emitted =
-                noted.iter().filter_map(|(_, it)| if let Event::Deployment(it) = it { Some(it) } else { None });
-            let recovered: Vec<_> = emitted.filter_map(|emitted| node.recovered(emitted)).collect();
+            let leads = observer.0.upgrade()?.consensus.leading().is_ok();
+            let recoveries: Vec<_> = noted.iter().filter(|_| leads).filter_map(recovered).collect();
             let after = noted.last().map_or(after, |(index, _)| *index);
-            Some((stream::iter(recovered), Some((observer, journal, after))))
+            Some((stream::iter(recoveries), Some((observer, journal, after))))
         });
         some.flatten()
     }

@@ -90,16 +90,12 @@ pub(crate) fn agent(
 ) -> Result<v1::AgentDetails, Rejection> {
     let state = service.replica.view();
     let agent = state.agents().find(|agent| agent.id == *id).ok_or_else(|| Rejection::UnknownAgent(id.clone()))?;
-    let sessions = state.sessions().filter(|session| shown(&session.id));
-    let with_protocol = sessions.filter_map(|session| Some((session, state.protocol(&session.protocol)?)));
-    let mut roles: Vec<_> =
-        with_protocol.flat_map(|(session, image)| view::agent_roles(&state, session, image, id)).collect();
     let is_draining = state.duty(id) == Duty::Draining;
-    roles.extend(app_roles(service, &state, agent).filter(|(session, _)| shown(&session.id)).map(|(session, role)| {
+    let roles = app_roles(service, &state, agent).filter(|(session, _)| shown(&session.id)).map(|(session, role)| {
         let waiting = if is_draining { drain_obstacle(service, session, id) } else { String::new() };
-        v1::AgentRole { session: session.id.0.clone(), role: role.to_owned(), waiting, ..Default::default() }
-    }));
-    Ok(v1::AgentDetails { agent: Some(known(service, &state, agent, Instant::now())), roles })
+        v1::AgentRole { session: session.id.0.clone(), role: role.to_owned(), waiting }
+    });
+    Ok(v1::AgentDetails { agent: Some(known(service, &state, agent, Instant::now())), roles: roles.collect() })
 }
 
 /// What an app session waits for before it leaves a draining agent.
@@ -133,7 +129,7 @@ fn known(service: &ClusterService, state: &View, agent: &Agent, now: Instant) ->
     // Only the leader tracks lease renewals.
     let holder = (agent.id.clone(), agent.instance);
     let live = !service.leases.is_over(&holder, now);
-    let roles = state.load(&agent.id) + app_roles(service, state, agent).count() as u64;
+    let roles = app_roles(service, state, agent).count() as u64;
     let (blobs, key_fingerprint) = (service.leases.blobs(&holder), service.leases.key(&holder).fingerprint);
     v1::Agent { blobs, key_fingerprint, ..view::agent(agent, roles, live, state.duty(&agent.id)) }
 }

@@ -2,7 +2,6 @@
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Image, Machine, RoleId};
-use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::recovery::table::RecoveryTable;
 
 use crate::cluster::agents::Agent;
@@ -70,7 +69,7 @@ pub(crate) fn require_live(session: &Session) -> Result<(), Rejection> {
 
 /// Rejects a command that is about another session with the same name.
 pub(crate) fn require_named(session: &Session, named: Generation) -> Result<(), Rejection> {
-    if named != session.generation && named != Generation::UNNAMED && !Mutant::NameAsIdentity.is_injected() {
+    if named != session.generation && named != Generation::UNNAMED {
         let (session, current) = (session.id.clone(), session.generation);
         return Err(Rejection::StaleGeneration { session, current, named });
     }

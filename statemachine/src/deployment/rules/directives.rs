@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 
 use rekindle_protocol::history::{Base, History};
 use rekindle_protocol::image::{Image, RoleId};
-use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::recovery::policy::Retention;
 
 use crate::cluster::agents::Agent;
@@ -80,8 +79,6 @@ pub(crate) fn build_order(
     };
     let (places, stable) = if session.has_ended() {
         (Vec::new(), Vec::new())
-    } else if Mutant::RunWithoutAddresses.is_injected() && goal == Goal::Run {
-        (Vec::new(), session.roles.iter().map(|role| role.progress.stable()).collect())
     } else {
         (places(session, agents), session.roles.iter().map(|role| role.progress.stable()).collect())
     };

@@ -52,7 +52,7 @@ agents:
   image: {}
   # How long a terminating agent waits for running steps and hands over its sessions.
   drainSeconds: 60
-  # The code cache and worker logs. Only deployment files with retention `durable` need them to be persistent.
+  # The code cache. It need not be persistent.
   storage:
     persistent: false
     size: 20Gi

@@ -1,5 +1,4 @@
-//! Golden files for binary formats. They catch a change that would make a data directory unreadable, or two builds incompatible. Tests of
-//! several crates include this file.
+//! Golden files for binary formats. They catch a change that would make a data directory unreadable, or two builds incompatible.
 //!
 //! `testdata/formats/NAME.VERSION.hex` was written by the release that introduced the version. A new version gets a new file beside the old
 //! one, and the old decoder stays; run `make bless`, which records only missing files.
