@@ -5,7 +5,7 @@ use rekindle_protocol::recovery::table::RecoveryTable;
 use serde::{Deserialize, Serialize};
 
 use crate::apps::history::Lookups;
-use crate::apps::model::AppCommand;
+use crate::apps::model::{AppCommand, Restore};
 use crate::cluster::access::{Access, TokenDigest};
 use crate::cluster::features::{Feature, Level};
 pub use crate::cluster::leases::Duty;
@@ -148,6 +148,8 @@ tagged::tagged! {
             /// The steps of each role, in the same order.
             steps: Vec<Vec<SavedStep>>,
         } = 39,
+        /// Replaces an unfinished session with an app session of the same id, which starts at its stable line.
+        ImportSession { generation: Generation, restore: Box<Restore> } = 43,
 
         // From the leader.
         /// Grants an agent a lease. A new instance of a known agent replaces the old one, whose roles fail. If they
@@ -219,6 +221,7 @@ impl Command {
             Command::Report(report) => report.needs(),
             Command::PauseSession { .. } => Some(Feature::OperatorPause),
             Command::App(command) => Some(command.needs()),
+            Command::ImportSession { .. } => Some(Feature::Imports),
             Command::SetClock { .. } => Some(Feature::RealTime),
             Command::CreateToken { access, .. } if access.hides_values || access.expires_at_ms.is_some() => {
                 Some(Feature::RestrictedTokens)

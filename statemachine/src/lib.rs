@@ -42,6 +42,14 @@ pub mod agents {
     pub use crate::deployment::views::{AckKind, AwaitedAck, DiskProgress, RoleProgress};
 }
 
+pub mod import {
+    pub use crate::machine::deployment::stable_line::{
+        CHECKPOINT, Destination, FILE_STATE, ImportRequest, ImportedCheckpoint, RoleMode, StableLine, StableRole,
+        family_sizes,
+    };
+    pub use crate::machine::deployment::summaries::{NO_REVISION, StoredSession};
+}
+
 pub mod reasons {
     pub use crate::deployment::reasons::{DeadlockRemedy, FailureReason, StopReason};
     pub use crate::reply::reasons::{Immovable, InvalidReason, Quantity};

@@ -8,7 +8,7 @@
 mod applications;
 pub(crate) mod clients;
 mod cluster_restore;
-mod deployment;
+pub(crate) mod deployment;
 mod leases;
 pub(crate) mod queries;
 pub(crate) mod silent_agents;
@@ -138,6 +138,7 @@ impl StateMachine {
                 let launch = Launch { session, protocol, spec, table, generation: None, secret: Some(*secret), from };
                 self.start_session_with_steps(meta, Generation(index), &launch, steps, effects)
             }
+            Command::ImportSession { generation, restore } => self.import_session(index, *generation, restore),
             Command::DeleteSession { session, generation } => self.delete_session(session, *generation),
             Command::CancelSession { session, generation } => {
                 self.on(meta, session, |ctx, session| cancel::cancel(ctx, session, *generation, effects))

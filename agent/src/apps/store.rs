@@ -93,6 +93,10 @@ impl Store {
                 ToStore::Save { request, name, content_type } => drop(jobs.spawn(async move {
                     answer(&outgoing, request, blobs.save_value(name, &Payload { content_type, data }).await).await;
                 })),
+                ToStore::ImportCheckpoint { request, name, session, role, blob } => drop(jobs.spawn(async move {
+                    answer(&outgoing, request, blobs.import_checkpoint(name, &data, (&session, role), &blob).await)
+                        .await;
+                })),
                 ToStore::Load { request, reference } => drop(jobs.spawn(async move {
                     answer(&outgoing, request, blobs.load_value(&reference).await).await;
                 })),

@@ -6,6 +6,7 @@ mod to_worker;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::import;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -21,6 +22,8 @@ pub const INTENT_BYTES: usize = 768 << 10;
 pub const STALL_LEVEL: &str = "rekindle-stall";
 /// In the cause of a worker's death, precedes the last lines of its standard error.
 pub const STDERR_HEADING: &str = "; its standard error ends with:\n";
+/// The content type of a checkpoint that holds a JSON-lines worker's file, after a line of JSON.
+pub const FILE_CHECKPOINT: &str = "application/x-rekindle-file-checkpoint";
 /// The size of a frame's prefix: the instance id, the header length and the body length.
 const PREFIX_BYTES: usize = 16;
 const MAX_HEADER_BYTES: usize = 1 << 20;
@@ -57,14 +60,30 @@ impl<H: Serialize> Frame<H> {
 impl<H: DeserializeOwned> Frame<H> {
     /// Takes the next frame out of the buffer. If the frame is incomplete, reserves capacity for the rest of it.
     pub fn read(buffer: &mut BytesMut) -> Result<Option<Self>, String> {
+        Self::read_within(buffer, limits::MESSAGE_BYTES)
+    }
+
+    /// Like [`Frame::read`], for a worker that an agent has started. Its checkpoint files may be larger than other bodies.
+    pub fn read_hosted(buffer: &mut BytesMut) -> Result<Option<Self>, String> {
+        let Some(mut lengths) = buffer.get(size_of::<InstanceId>()..PREFIX_BYTES) else { return Ok(None) };
+        let (header_bytes, body_bytes) = (lengths.get_u32() as usize, lengths.get_u32() as usize);
+        if header_bytes > MAX_HEADER_BYTES || body_bytes <= limits::MESSAGE_BYTES {
+            return Self::read(buffer);
+        }
+        let Some(header) = buffer.get(PREFIX_BYTES..PREFIX_BYTES + header_bytes) else { return Ok(None) };
+        let header: serde_json::Value = serde_json::from_slice(header).unwrap_or_default();
+        let is_file = header["content_type"] == FILE_CHECKPOINT || header["content_type"] == import::CHECKPOINT;
+        Self::read_within(buffer, if is_file { limits::FILE_CHECKPOINT_BYTES } else { limits::MESSAGE_BYTES })
+    }
+
+    fn read_within(buffer: &mut BytesMut, limit: usize) -> Result<Option<Self>, String> {
         let Some(mut prefix) = buffer.get(..PREFIX_BYTES) else { return Ok(None) };
         let instance = InstanceId(prefix.get_u64());
         let (header_bytes, body_bytes) = (prefix.get_u32() as usize, prefix.get_u32() as usize);
-        if header_bytes > MAX_HEADER_BYTES || body_bytes > limits::MESSAGE_BYTES {
+        if header_bytes > MAX_HEADER_BYTES || body_bytes > limit {
             return Err(format!(
                 "a frame with a header of {header_bytes} bytes and a body of {body_bytes} bytes; the limits are \
-                 {MAX_HEADER_BYTES} and {}",
-                limits::MESSAGE_BYTES
+                 {MAX_HEADER_BYTES} and {limit}"
             ));
         }
         let length = PREFIX_BYTES + header_bytes + body_bytes;

@@ -18,16 +18,28 @@ pub(crate) mod supervision;
 mod timeline;
 
 use self::context::{ApplyContext, unfinished};
-use self::lifecycle::{control, moves, reshaping, revisions, schedules, scheduling, starting, transfers, undone};
-use self::placement::{bindings, relocation};
+use self::lifecycle::{
+    control, imports, moves, reshaping, revisions, schedules, scheduling, starting, transfers, undone,
+};
+use self::placement::{bindings, floors, relocation};
 pub(crate) use self::signals::awaits_answer;
-use self::supervision::{resolutions, rewind};
-use crate::apps::model::{AppCommand, AppEffect};
+use self::supervision::{checkpoint_requests, resolutions, rewind};
+use crate::apps::model::{AppCommand, AppEffect, Restore};
 use crate::reply::{AppReply, Refusal};
 
 impl ApplyContext<'_> {
     pub(crate) fn apply(&mut self, command: &AppCommand) -> Result<AppReply, Refusal> {
         let outcome = offloading::check_subject(self, command).and_then(|()| self.dispatch(command));
+        self.conclude(outcome)
+    }
+
+    pub(crate) fn import(&mut self, restore: &Restore, carryover: imports::Carryover) -> Result<AppReply, Refusal> {
+        let outcome = imports::import(self, restore, carryover);
+        self.conclude(outcome)
+    }
+
+    /// Follows the rules of every entry.
+    fn conclude(&mut self, outcome: Result<AppReply, Refusal>) -> Result<AppReply, Refusal> {
         self.index.buckets.refresh(self.state, self.effects.contains(&AppEffect::RevisionsChanged));
         self.pack_waiting();
         outcome
@@ -41,7 +53,8 @@ impl ApplyContext<'_> {
             AppCommand::Deploy(spec) => revisions::deploy(self, spec),
             AppCommand::Promote(revision) => revisions::promote(self, *revision),
             AppCommand::Adopt(adoption) => reshaping::adopt(self, adoption),
-            AppCommand::Move(command) => moves::apply(self, command),
+            AppCommand::Release(release) => revisions::release(self, release),
+            AppCommand::Move(command) => moves::apply(self, command).inspect(|_| floors::lift(self, &command.id)),
             AppCommand::Transfer(list) => Ok(transfers::apply(self, list)),
             AppCommand::Rebind(rebind) => bindings::rebind(self, rebind),
             AppCommand::Rollout(app, rollout) => revisions::store_rollout(self, app, rollout),
@@ -68,6 +81,7 @@ impl ApplyContext<'_> {
             AppCommand::Rewind(request) => rewind::request(self, request),
             AppCommand::Resolve(request) => resolutions::resolve(self, request),
             AppCommand::Relocate(request) => relocation::request(self, request),
+            AppCommand::Checkpoint { id, role } => checkpoint_requests::request(self, id, role.as_deref()),
             AppCommand::Report(report) => reports::apply(self, report),
             AppCommand::Place(place) => placement::place(self, place),
             AppCommand::Delegation(id, stage) => placement::advance(self, id, *stage),

@@ -147,12 +147,20 @@ pub enum Feature {
     ClockFromFirstRun,
     /// An agent learns which signals are requests, so that a role can pause at a wrong one whose sender waits for no reply.
     KnownRequests,
+    /// An app session continues a stored deployment session.
+    Imports,
     /// An equal call continues a step in doubt under its idempotency key.
     KeptKeys,
     /// A session pauses before it completes with a reversible step whose result no code has taken.
     UntakenResults,
     /// A node stores large records in chunks, and notes which files its next erasure has to rewrite.
     IncrementalStorage,
+    /// An app can answer a failure by rolling the table's row, or all roles, back to the stable line.
+    Widening,
+    /// An operator can ask the roles of an app session for checkpoints.
+    CheckpointRequests,
+    /// A version can be a canary or be withdrawn, a start can choose one, and code without a version is ordered by its digest.
+    Releases,
 }
 
 impl Feature {
@@ -210,8 +218,12 @@ impl Feature {
             | Feature::ShownValues
             | Feature::ClockFromFirstRun
             | Feature::KnownRequests
+            | Feature::Imports
             | Feature::KeptKeys
             | Feature::IncrementalStorage
+            | Feature::Widening
+            | Feature::CheckpointRequests
+            | Feature::Releases
             | Feature::UntakenResults => Level(12),
         }
     }

@@ -157,6 +157,12 @@ impl Outputs {
         numbers.zip(self.kept.range(known..self.released).map(|output| output.data.as_slice()))
     }
 
+    /// The number of deleted outputs, and the retained ones that a process at this position does not emit again.
+    pub(crate) fn before(&self, position: u64) -> (u64, impl Iterator<Item = &[u8]>) {
+        let kept = self.kept.range(..self.surviving_at(position).max(self.released));
+        (self.forgotten, kept.map(|output| output.data.as_slice()))
+    }
+
     /// Whether the invariants hold.
     pub(crate) fn invariants_hold(&self) -> bool {
         self.released <= self.kept.len()

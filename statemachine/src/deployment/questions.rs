@@ -62,6 +62,11 @@ impl Questions {
         valid
     }
 
+    /// The questions from this position on; `None` if some of them were evicted.
+    pub(crate) fn since(&self, position: u64) -> Option<impl DoubleEndedIterator<Item = &Question>> {
+        (self.evicted_before <= position).then(|| self.asked.iter().filter(move |known| known.position >= position))
+    }
+
     /// Deletes the questions that no rollback can repeat.
     pub(crate) fn forget_before(&mut self, stable: u64) {
         while self.asked.pop_front_if(|known| known.position < stable).is_some() {}

@@ -18,7 +18,7 @@ use crate::limits;
 use crate::machine::StateMachine;
 use crate::machine::state::State;
 use crate::machine::view::View;
-use crate::reply::{Outcome, Refusal, Rejection, Reply};
+use crate::reply::{AppReply, Outcome, Refusal, Rejection, Reply};
 use crate::shared::{Shared, SharedMap};
 
 /// A history entry stores the index into this list.
@@ -31,6 +31,7 @@ impl Command {
             Command::StartSession { session, .. }
             | Command::StartSessionWithSteps { session, .. }
             | Command::DeleteSession { session, .. } => Some(session),
+            Command::ImportSession { restore, .. } => Some(&restore.id),
             Command::App(command) => command.named_session(),
             _ => None,
         }
@@ -117,13 +118,21 @@ impl StateMachine {
     }
 
     pub(super) fn apply_to_apps(&mut self, entry: u64, command: &AppCommand) -> Result<Reply, Rejection> {
+        self.with_apps(entry, |context| context.apply(command))
+    }
+
+    pub(super) fn with_apps(
+        &mut self,
+        entry: u64,
+        rule: impl FnOnce(&mut ApplyContext<'_>) -> Result<AppReply, Refusal>,
+    ) -> Result<Reply, Rejection> {
         let State { agents, duties, sessions, apps, time, level, .. } = &mut self.state;
         let now = apps.clock.advance(*time);
         let leases = Leases { agents, duties };
         let is_reserved = &|id: &SessionId| sessions.contains_key(id);
         let (index, effects) = (&mut self.app_index, &mut self.app_effects);
         let mut context = ApplyContext { state: apps, index, effects, now, entry, leases, is_reserved, level: *level };
-        context.apply(command).map(Reply::App).map_err(Rejection::App)
+        rule(&mut context).map(Reply::App).map_err(Rejection::App)
     }
 
     /// Rejects the start of a session from a deployment file if its id belongs to an application or is in the history.

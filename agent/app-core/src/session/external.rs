@@ -5,7 +5,8 @@ use rekindle_statemachine::apps::journal::{Event, Question, Record, Signal};
 use rekindle_statemachine::apps::payload::Payload;
 
 use crate::channels::Channels;
-use crate::journal::{Env, Reporter, Track};
+use crate::interactions::waits::dialogues::Turn;
+use crate::journal::{Env, Reporter, Track, digest};
 use crate::supervisor::{Slot, Stores, branches};
 
 /// A larger payload is left out of a question.
@@ -85,11 +86,16 @@ fn receive(track: &mut Track, network: &Network, stores: &mut Stores) -> Option<
     let transition = arrived.min_by_key(|it| track.progress.crashed.contains(&it.edge.action.peer))?;
     let from = transition.edge.action.peer;
     let (message, ..) = stores.channels.receive(track, network, transition);
+    if stores.calls.has_keyed_steps(from) {
+        stores.inbox.dialogues.note(track, Turn::Message(from, message.label.clone(), digest(&message.payload)));
+    } else {
+        stores.inbox.dialogues.forget(track.role);
+    }
     stores.reporter.record(track, Event::Received { from, more: false });
     stores.reporter.mark_choice();
     let mut answers: Vec<String> = track.answers(network).map(|it| it.edge.action.label.clone()).collect();
     answers.dedup();
-    if !answers.is_empty() {
+    if !answers.is_empty() || stores.calls.state.has_imported_answers(track.role) {
         // A client sees a question only once it and the events that caused it are durable, so only a rollback can withdraw it.
         let payload = if message.payload.size() > MAX_QUESTION_BYTES { Payload::default() } else { message.payload };
         let question =
@@ -100,8 +106,11 @@ fn receive(track: &mut Track, network: &Network, stores: &mut Stores) -> Option<
 }
 
 fn signal(track: &mut Track, env: &Env, stores: &mut Stores) -> Option<()> {
-    let signal =
-        stores.inbox.next_answer(track, &env.network, &stores.calls).filter(|it| !stores.calls.holds_back(it))?.clone();
+    let is_allowed = |signal: &&Signal| track.answers(&env.network).any(|it| it.edge.action.label == signal.label);
+    let earlier = stores.inbox.dialogues.answer(track).filter(is_allowed);
+    let buffered = || stores.inbox.next_answer(track, &env.network, &stores.calls);
+    let signal = earlier.or_else(buffered).filter(|it| !stores.calls.holds_back(it))?.clone();
+    stores.inbox.dialogues.note_answer(track, &signal);
     stores.inbox.signals.retain(|other| other.number != signal.number);
     perform(track, env, &mut stores.reporter, &mut stores.channels, &signal);
     Some(())

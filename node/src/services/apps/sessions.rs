@@ -1,11 +1,13 @@
 //! The RPCs that read or change app sessions.
 
 pub(super) mod callbacks;
+pub(crate) mod checkpoints;
 mod confirmation;
 pub(crate) mod exports;
 pub(super) mod follow;
 mod forks;
 mod graph;
+pub(super) mod imports;
 pub(super) mod interface;
 mod links;
 pub(crate) mod lookup;
@@ -19,4 +21,5 @@ pub(crate) mod search;
 pub(super) mod signal_types;
 pub(super) mod signals;
 pub(super) mod snapshots;
+pub(super) mod stored;
 pub(super) mod waiting;

@@ -51,20 +51,30 @@ impl Uploads {
         (id, what): (&SessionId, &str),
         values: Vec<&mut Payload>,
     ) -> Result<Self, RequestError> {
+        let save =
+            |value: &Payload, request, name| ToStore::Save { request, name, content_type: value.content_type.clone() };
+        Self::store_with(cluster, (id, what), values.into_iter().map(|value| (value, save)).collect()).await
+    }
+
+    /// Like [`Uploads::store`]. Each value comes with the message that makes an agent store it.
+    pub(super) async fn store_with(
+        cluster: &ClusterService,
+        (id, what): (&SessionId, &str),
+        values: Vec<(&mut Payload, impl Fn(&Payload, u64, Name) -> ToStore)>,
+    ) -> Result<Self, RequestError> {
         let (term, mut uploads) = (cluster.consensus.leading()?, Uploads::default());
         let links = match links(cluster).await {
             Err(_) if lacks_store(cluster) => {
-                let message = without_store(what, values.iter().map(|value| value.data.len()).sum());
+                let message = without_store(what, values.iter().map(|(value, _)| value.data.len()).sum());
                 return Err(RequestError::Unfit { reason: NO_BLOB_STORE, message });
             }
             links => links?,
         };
-        for value in values {
+        for (value, message) in values {
             let name = Name::upload(id, rand::random());
             cluster.replica.apps().stores.protect(name);
             uploads.0.push(name);
-            let save = |request| ToStore::Save { request, name, content_type: value.content_type.clone() };
-            *value = transfer(cluster, &links, save, &value.data).await?;
+            *value = transfer(cluster, &links, |request| message(value, request, name), &value.data).await?;
         }
         // If the term changed, another leader may have garbage-collected the blobs, because only this node knows they are protected.
         if cluster.consensus.leading()? != term {

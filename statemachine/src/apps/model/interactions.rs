@@ -5,6 +5,7 @@ pub(crate) mod children;
 pub mod effects;
 pub mod expectations;
 pub mod grants;
+pub(crate) mod imported_answers;
 pub mod inbox;
 pub mod ledger;
 pub(crate) mod links;

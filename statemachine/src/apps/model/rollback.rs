@@ -9,14 +9,16 @@
 //! * checkpoints that rely on each other are staged, and replace the earlier ones together;
 //! * an output or a reply is held until the stable line has passed it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Network, PROMPT};
 use serde::{Deserialize, Serialize};
 
+use super::interactions::imported_answers::ImportedQuestion;
 use super::interactions::ledger::{Answers, Choices, OpenUrls, Terms, Withdrawn};
+use super::revision::widening::Scope;
 use super::{
     Attempt, Call, Checkpoint, Consent, Decision, Effects, Event, Fate, Original, Payload, RevisionId, StepOutcome,
 };
@@ -79,9 +81,17 @@ pub struct Rollbacks {
     /// Set only in the copy with which a trial plays a repair through.
     #[serde(skip_serializing_if = "is_default")]
     pub is_rehearsal: bool,
+    /// By external role, oldest first. From feature level 12 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) imported_answers: BTreeMap<RoleId, VecDeque<ImportedQuestion>>,
 }
 
 impl Rollbacks {
+    /// Whether answers from before an import wait for the role's next messages.
+    pub fn has_imported_answers(&self, role: RoleId) -> bool {
+        self.imported_answers.contains_key(&role)
+    }
+
     /// The role's calls since its checkpoint, with their keys.
     pub fn calls_of(&self, role: RoleId) -> impl Iterator<Item = (&String, &Call)> {
         self.effects_of(role).into_iter().flat_map(Effects::calls)
@@ -272,6 +282,12 @@ pub struct Rollback {
     pub request: Option<RequestId>,
 }
 
+impl Rollback {
+    pub fn is_widened(&self) -> bool {
+        self.cuts.iter().any(|cut| matches!(cut.reason, Reason::Widened(_)))
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
     #[default]
@@ -341,6 +357,8 @@ pub enum Reason {
     EarlierRound,
     /// An operator repairs the step, child or callback with this key.
     Repaired { step: String },
+    /// A recovery of this scope includes the role. From feature level 12 on.
+    Widened(Scope),
 }
 
 impl Reason {
@@ -353,6 +371,8 @@ impl Reason {
             Reason::Requested { step: Some(step) } => format!("it is rewound to before step `{step}`"),
             Reason::Requested { step: None } => "it is rewound to its checkpoint".to_owned(),
             Reason::Repaired { step } => format!("its step `{step}` is repaired"),
+            Reason::Widened(Scope::All) => "all roles go back to the stable line".to_owned(),
+            Reason::Widened(_) => "the failed role's row of the table goes back to the stable line".to_owned(),
             Reason::Stopped => "the original was stopped there".to_owned(),
             Reason::Undone { what } => format!("the original has undone {what}"),
             Reason::Callback => "it made a callback there, whose URL leads to the original".to_owned(),

@@ -140,6 +140,11 @@ impl Saved {
         self.network.roles.iter().zip(&self.roles).map(|(role, (journal, _))| (role.name.as_str(), journal.end()))
     }
 
+    /// The state in each role's checkpoint.
+    pub fn checkpoints_mut(&mut self) -> impl Iterator<Item = Option<&mut Payload>> {
+        self.roles.iter_mut().map(|(journal, _)| journal.checkpoint.as_mut().map(|checkpoint| &mut checkpoint.state))
+    }
+
     /// The values that may be in the blob store.
     pub fn values_mut(&mut self) -> Vec<&mut Payload> {
         let mut values = vec![&mut self.input];

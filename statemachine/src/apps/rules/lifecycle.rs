@@ -7,6 +7,7 @@
 pub(crate) mod confinement;
 pub(crate) mod control;
 pub(crate) mod holds;
+pub(crate) mod imports;
 pub mod moves;
 mod orphans;
 pub(crate) mod postponement;

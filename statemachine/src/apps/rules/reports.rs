@@ -7,12 +7,14 @@ use rekindle_protocol::network::declared_name;
 use super::children::{self, request_child};
 use super::context::ApplyContext;
 use super::lifecycle::succession::finish_and_continue;
-use super::lifecycle::{holds, reshaping, revisions};
-use super::placement::end_delegations;
+use super::lifecycle::{holds, imports, reshaping, revisions};
+use super::placement::{end_delegations, floors};
 use super::signals::links;
 use super::signals::waits::{apply_note, prune_waits};
 use super::supervision::journals::{append, release_output, release_outputs, retract, store_checkpoint};
-use super::supervision::{cuts, kept_checkpoints, late_answers, revocations, rewind, verification};
+use super::supervision::{
+    checkpoint_requests, cuts, kept_checkpoints, late_answers, revocations, rewind, verification,
+};
 use super::timeline::note_record;
 use super::{flow, grants, observations, outgoing_signals, stops};
 use crate::apps::model::{
@@ -119,6 +121,7 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Timeline { .. }
         | Record::ChildTrace { .. }
         | Record::Straggling
+        | Record::Checkpointing { .. }
         | Record::OutgoingSignal(_)
         | Record::OutgoingSignalEnded(_)
         | Record::Recovery(_)
@@ -179,9 +182,14 @@ fn apply_record(
                 store_checkpoint(session, *role, checkpoint);
             }
         }
+        Record::Checkpointing { number, waits_for } => checkpoint_requests::follow(session, *number, waits_for),
         Record::Question { role, question } => {
-            session.past.roles[role.index()].question = Some(question.clone());
-            links::repeat_answer(session, *role, now, effects);
+            // A message that allows no answer is reported only for the comparison with an imported one.
+            if !question.answers.is_empty() {
+                session.past.roles[role.index()].question = Some(question.clone());
+                links::repeat_answer(session, *role, now, effects);
+            }
+            imports::answer(session, *role, question, now, effects);
         }
         Record::Failed { role, failures, retried } => {
             session.past.roles[role.index()].journal.failures = *failures;
@@ -238,6 +246,8 @@ fn phase_after(session: &mut AppSession, release: &Release) -> Phase {
     }
     if matches!(release, Release::Evicted { .. }) && session.placement.rules().extensions {
         session.placement.evicted = Some(session.placement.epoch);
+        // An agent evicts a session only once all its work is stable.
+        session.placement.checkpoint = None;
     }
     match release {
         _ if session.lifecycle.is_halted() => Phase::Paused,
@@ -262,4 +272,5 @@ fn follow_report(context: &mut ApplyContext<'_>, report: &Report) {
     children::cancel_abandoned(context, report);
     holds::follow_repair(context, report.session);
     revocations::follow(context, report);
+    floors::follow(context, report);
 }

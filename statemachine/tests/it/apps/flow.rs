@@ -2,5 +2,6 @@
 
 mod clock;
 pub(crate) mod cluster;
+mod imports;
 mod limits;
 mod sessions;

@@ -309,6 +309,7 @@ impl Script {
             | Command::SetLease { .. }
             | Command::RaiseLevel { .. }
             | Command::SetClock { .. }
+            | Command::ImportSession { .. }
             | Command::App(_)
             | Command::CreateToken { .. }
             | Command::RevokeToken { .. }

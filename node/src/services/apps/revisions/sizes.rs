@@ -10,6 +10,7 @@ use rekindle_protocol::diagnostics::Report;
 use rekindle_protocol::network::Network;
 use rekindle_protocol::program::{DeclaredFamily, DeclaredSize, Program};
 use rekindle_statemachine::apps::command::{Action, AppCommand, Refusal};
+use rekindle_statemachine::apps::model::Choice;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::ProtocolSource;
 use rekindle_statemachine::apps::session::Pin;
@@ -224,14 +225,15 @@ pub(crate) fn latest(cluster: &ClusterService, app: &str) -> Result<(RevisionId,
 pub(crate) async fn for_start(
     cluster: &ClusterService,
     (app, expected): (&str, u64),
-    pin: Option<&Pin>,
+    (pin, choice): (Option<&Pin>, Option<&Choice>),
     asked: &HashMap<String, u32>,
 ) -> Result<Option<(RevisionId, Shared<Network>)>, RequestError> {
     if asked.is_empty() && expected == 0 {
         return Ok(None);
     }
     cluster.consensus.read_barrier().await?;
-    let (revision, spec) = cluster.replica.state().apps().resolve_for(app, pin).map(|(id, it)| (id, Arc::clone(it)))?;
+    let (revision, spec) =
+        cluster.replica.state().apps().resolve_for(app, pin, choice).map(|(id, it)| (id, Arc::clone(it)))?;
     if expected != 0 && cluster.replica.state().apps().revision(revision).is_none_or(|it| it.number != expected) {
         return Err(Refusal::QueueFull(format!("app `{app}` was deployed during the start")).into());
     }
@@ -246,12 +248,6 @@ pub(crate) async fn reshape(
     upgrades: bool,
 ) -> Result<AppCommand, RequestError> {
     cluster.consensus.read_barrier().await?;
-    if cluster.replica.state().session(&id).is_some() {
-        return Err(RequestError::invalid(format!(
-            "session `{id}` cannot be resized or upgraded, because it runs a deployment file\n\
-             hint: run the file as an app; see \"Running as an app\" in docs/reference/deployment.md"
-        )));
-    }
     let Some((session, revision)) = cluster.replica.state().apps().share(&id) else {
         // Let the state machine reject the command, with an error that distinguishes unknown from finished sessions.
         return Ok(AppCommand::Control { id, action: Action::Upgrade, reason: String::new() });

@@ -229,8 +229,15 @@ pub(crate) async fn outputs(
     let (role, mut after) = (follower.look().await?.role(&request.role)?, request.after);
     Ok(follower.stream(request.follow, move |cluster, found| {
         let recent = found.outputs(role);
-        let older =
-            (after < recent.before()).then(|| chunk(cluster, found.generation(), role, after + 1)).transpose()?;
+        let mut older = None;
+        while older.is_none() && after < recent.before() && !found.is_stored() {
+            let chunk = chunk(cluster, found.generation(), role, after + 1)?;
+            if chunk.recent.is_empty() {
+                after = chunk.count;
+            } else {
+                older = Some(chunk);
+            }
+        }
         let output =
             |(number, payload): (u64, &Payload)| v1::AppOutput { number, payload: Some(payload.clone().into()) };
         let outputs: Vec<_> = older.as_ref().unwrap_or(recent).after(after).map(output).collect();
@@ -239,12 +246,13 @@ pub(crate) async fn outputs(
     }))
 }
 
-/// The stored chunk that holds this output.
+/// The stored chunk that holds this output. An empty one stands for the outputs that were deleted before an import.
 fn chunk(cluster: &ClusterService, session: Generation, role: RoleId, number: u64) -> Result<Outputs, RequestError> {
     let [from, to] = [number, u64::MAX].map(|number| history::outputs_key(session, role, number));
     let first = run_blocking(|| cluster.consensus.history().scan(&from, &to, 1)).map_err(unreadable)?.pop();
     let chunk: Option<Outputs> = first.map(|(_, value)| history::decode(&value)).transpose().map_err(unreadable)?;
-    chunk.filter(|chunk| chunk.before() < number).ok_or_else(|| unreadable(format!("output {number} is missing")))
+    let chunk = chunk.filter(|chunk| chunk.before() < number || (chunk.recent.is_empty() && chunk.count >= number));
+    chunk.ok_or_else(|| unreadable(format!("output {number} is missing")))
 }
 
 pub(crate) async fn provisional(

@@ -21,10 +21,12 @@ use rekindle_statemachine::apps::timeline::cut;
 use rekindle_statemachine::apps::{HeadRef, Reach, SessionRef, limits};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{Generation, SessionId};
+use rekindle_statemachine::import::NO_REVISION;
 use rekindle_statemachine::printable::excerpt;
 use serde::de::DeserializeOwned;
 
 use super::graph;
+use super::stored::{self, Stored};
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::{archive, offloading};
 use crate::services::cluster::ClusterService;
@@ -32,12 +34,14 @@ use crate::services::cluster::history::unreadable;
 
 pub(crate) enum Found {
     Unfinished(SessionRef, Revision),
+    /// Also an unfinished [`Stored`] session, which changes as little.
     Finished(Box<(Summary, Details)>),
 }
 
 enum Located {
     Unfinished(HeadRef, Revision),
     Finished(Generation),
+    Stored(Box<Stored>),
 }
 
 fn unknown(id: &SessionId) -> RequestError {
@@ -58,7 +62,9 @@ fn locate(cluster: &ClusterService, id: &SessionId, only: Option<Generation>) ->
             return Ok(Located::Finished(finished.generation));
         }
     }
-    Err(unknown(id))
+    drop(state);
+    let stored = stored::find(cluster, id)?.filter(|stored| is_meant(stored.summary.generation));
+    stored.map(|stored| Located::Stored(Box::new(stored))).ok_or_else(|| unknown(id))
 }
 
 /// The generation of the session that [`find`] would return.
@@ -70,6 +76,7 @@ pub(crate) fn generation(
     match locate(cluster, id, only)? {
         Located::Unfinished(session, _) => Ok(session.generation),
         Located::Finished(generation) => Ok(generation),
+        Located::Stored(stored) => Ok(stored.summary.generation),
     }
 }
 
@@ -84,6 +91,7 @@ pub(crate) fn summary(cluster: &ClusterService, id: &SessionId) -> Result<Summar
     match locate(cluster, id, None)? {
         Located::Unfinished(session, revision) => Ok(Summary::of(&session, &revision)),
         Located::Finished(generation) => read(cluster, &history::summary_key(generation))?.ok_or_else(|| unknown(id)),
+        Located::Stored(stored) => Ok(stored.summary),
     }
 }
 
@@ -106,6 +114,10 @@ pub(crate) async fn find(
                 }
             }
             Located::Finished(generation) => break generation,
+            Located::Stored(stored) => {
+                let details = stored.details(cluster).ok_or_else(|| unknown(id))?;
+                return Ok(Found::Finished(Box::new((stored.summary, details))));
+            }
         }
     };
     let summary: Summary = read(cluster, &history::summary_key(generation))?.ok_or_else(|| unknown(id))?;
@@ -168,6 +180,11 @@ impl Found {
             }
             Found::Finished(record) => journals(cluster, record.0.generation).await,
         }
+    }
+
+    /// Whether it is a [`Stored`] session.
+    pub(crate) fn is_stored(&self) -> bool {
+        matches!(self, Found::Finished(record) if record.0.revision == NO_REVISION)
     }
 
     pub(crate) fn unfinished(&self) -> Option<&AppSession> {

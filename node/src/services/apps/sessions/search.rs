@@ -7,14 +7,18 @@ use std::io;
 use rekindle_proto::convert::apps as convert;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
+use rekindle_statemachine::View;
 use rekindle_statemachine::access::{Access, Permission};
 use rekindle_statemachine::apps::history::{self, SUMMARIES_END};
-use rekindle_statemachine::apps::provenance::{ORIGINAL_LABEL, Provenance, Starter, is_cluster_label};
+use rekindle_statemachine::apps::provenance::{
+    ORIGINAL_LABEL, Provenance, Relatives, Starter, ancestor_ids, is_cluster_label, possible_ancestors,
+};
+use rekindle_statemachine::apps::revision::rollout::DEFAULT_VERSION;
 use rekindle_statemachine::apps::summary::{Status, Summary};
 use rekindle_statemachine::apps::{Apps, Retrying};
 use rekindle_statemachine::ids::{Generation, SessionId};
 
-use super::{lookup, waiting};
+use super::{lookup, stored, waiting};
 use crate::raft::history::HistoryStore;
 use crate::raft::history::search_index::Candidates;
 use crate::services::apps::workers::status;
@@ -47,15 +51,21 @@ pub(crate) async fn sessions(
     }
     request.search.make_ascii_lowercase();
     let limit = if request.limit == 0 { DEFAULT_PAGE } else { (request.limit as usize).min(MAX_PAGE) };
-    let (apps, store) = (cluster.replica.state().apps().clone(), cluster.consensus.history().clone());
+    let state = cluster.replica.view();
+    let (apps, store) = (state.apps().clone(), cluster.consensus.history().clone());
     let (app, workflow) = apps.split_name(&request.app);
     let workflow = workflow.to_owned();
     request.app = app.to_owned();
     let stranded = request.stranded.then(|| cluster.replica.apps().rollouts.stranded().keys().copied().collect());
-    let search = Search { apps, access: access.clone(), request, workflow, limit, stranded, names_original };
+    let relatives = Relatives {
+        runs_of: request.runs_of.iter().cloned().collect(),
+        descendants_of: request.descendants_of.iter().cloned().collect(),
+    };
+    let search = Search { apps, access: access.clone(), request, workflow, limit, stranded, relatives, names_original };
     let page = move || {
         let finished = search.finished(&store, newest).map_err(unreadable)?;
-        Ok::<_, RequestError>(search.unfinished(newest).merge(finished, limit))
+        let stored = search.stored(&state, newest);
+        Ok::<_, RequestError>(search.unfinished(newest).merge(finished, stored, limit))
     };
     let mut page = cluster.limiter.work(page).await.ok_or_else(stopping)??;
     for session in &mut page.sessions {
@@ -67,16 +77,26 @@ pub(crate) async fn sessions(
 
 /// The number of orphaned steps that are not resolved, by app. It covers the sessions of a listing's first page. Blocks.
 pub(crate) fn open_steps_by_app(apps: &Apps, store: &HistoryStore) -> io::Result<BTreeMap<String, u64>> {
-    let request = v1::AppListRequest { orphaned: true, ..Default::default() };
-    let (apps, workflow) = (apps.clone(), String::new());
-    let access = Access::unlimited(Permission::Read);
-    let search = Search { apps, access, request, workflow, limit: MAX_PAGE, stranded: None, names_original: false };
+    let search = Search::unrestricted(apps, v1::AppListRequest { orphaned: true, ..Default::default() });
     let newest = Generation(u64::MAX);
     let mut counts = BTreeMap::new();
     for summary in search.finished(store, newest)?.sessions.into_iter().chain(search.unfinished(newest).sessions) {
         *counts.entry(summary.app).or_default() += summary.orphans;
     }
     Ok(counts)
+}
+
+/// Visits the summaries of all tombstones. Blocks.
+pub(crate) fn for_each_tombstone(apps: &Apps, store: &HistoryStore, mut visit: impl FnMut(Summary)) -> io::Result<()> {
+    let labels = [(history::ERASED_LABEL.to_owned(), "true".to_owned())].into();
+    let search = Search::unrestricted(apps, v1::AppListRequest { labels, ..Default::default() });
+    let mut next = Some(Generation(u64::MAX));
+    while let Some(newest) = next {
+        let page = search.finished(store, newest)?;
+        next = page.next;
+        page.sessions.into_iter().for_each(&mut visit);
+    }
+    Ok(())
 }
 
 struct Search {
@@ -89,6 +109,8 @@ struct Search {
     limit: usize,
     /// If set, only these sessions match.
     stranded: Option<BTreeSet<Generation>>,
+    /// Unless it is empty, only these sessions match.
+    relatives: Relatives,
     /// The requested `forked_from` is a session's id, which is no secret. It finds the forks from before feature level 11.
     names_original: bool,
 }
@@ -111,9 +133,9 @@ impl Matches {
         self.next.is_none()
     }
 
-    fn merge(self, other: Matches, limit: usize) -> v1::AppListReply {
+    fn merge(self, other: Matches, stored: Vec<Summary>, limit: usize) -> v1::AppListReply {
         let next = self.next.max(other.next);
-        let mut sessions: Vec<_> = self.sessions.into_iter().chain(other.sessions).collect();
+        let mut sessions: Vec<_> = self.sessions.into_iter().chain(other.sessions).chain(stored).collect();
         sessions.retain(|summary| Some(summary.generation) > next);
         sessions.sort_by_key(|summary| Reverse(summary.generation));
         let next = sessions.get(limit).map(|summary| summary.generation).or(next);
@@ -125,6 +147,20 @@ impl Matches {
 }
 
 impl Search {
+    /// A search by the node itself, with the largest pages.
+    fn unrestricted(apps: &Apps, request: v1::AppListRequest) -> Self {
+        Search {
+            apps: apps.clone(),
+            access: Access::unlimited(Permission::Read),
+            request,
+            workflow: String::new(),
+            limit: MAX_PAGE,
+            stranded: None,
+            relatives: Relatives::default(),
+            names_original: false,
+        }
+    }
+
     fn wants(&self, finished: bool) -> bool {
         if (finished && self.request.retrying) || self.stranded.as_ref().is_some_and(|it| finished || it.is_empty()) {
             return false;
@@ -150,12 +186,31 @@ impl Search {
                 || is_cluster_label(id, provenance, key, value)
                 || (key == ORIGINAL_LABEL && may_be_fork)
         };
+        let label = |key: &str| labels.get(key).map(String::as_str).filter(|value| is_visible(key, value));
+        let ancestors = || possible_ancestors(&id.0, ancestor_ids(provenance), label);
+        (self.relatives.is_empty() || self.relatives.includes(&id.0, ancestors))
+            && self.matches_request(id, (app, workflow), status)
+            && request.labels.iter().all(|(key, value)| labels.get(key) == Some(value) && is_visible(key, value))
+            && self.access.covers_app_session((app, workflow), &id.0)
+    }
+
+    /// Tests the filters that concern neither labels nor times.
+    fn matches_request(&self, id: &SessionId, (app, workflow): (&str, &str), status: Status) -> bool {
+        let request = &self.request;
         (request.status.is_empty() || request.status.contains(&convert::status(status).into()))
             && (request.app.is_empty() || request.app == app)
             && (self.workflow.is_empty() || self.workflow == workflow)
-            && request.labels.iter().all(|(key, value)| labels.get(key) == Some(value) && is_visible(key, value))
             && (request.search.is_empty() || id.0.to_ascii_lowercase().contains(&request.search))
-            && self.access.covers_app_session((app, workflow), &id.0)
+    }
+
+    fn matches_version(&self, named: impl FnOnce() -> BTreeMap<String, String>) -> bool {
+        let wanted = self.request.version.as_str();
+        if wanted.is_empty() {
+            return true;
+        }
+        let named = named();
+        let version_of = |role: &str| named.get(role).map_or(DEFAULT_VERSION, String::as_str);
+        version_of("") == wanted || wanted.split_once('=').is_some_and(|(role, version)| version_of(role) == version)
     }
 
     fn unfinished(&self, newest: Generation) -> Matches {
@@ -181,11 +236,34 @@ impl Search {
                 && (!self.request.orphaned || session.past.open_step_count() > 0)
                 && (!self.request.retrying || Retrying::of(session).is_some())
                 && let Some(revision) = revision.seen_by(session)
+                && self.matches_version(|| session.binding.named_versions(&revision.spec))
             {
                 found.sessions.push(Summary::of(session, &revision));
             }
         }
         found
+    }
+
+    /// The matches among the deployment sessions of earlier releases, which are few enough to examine at once.
+    fn stored(&self, state: &View, newest: Generation) -> Vec<Summary> {
+        let request = &self.request;
+        if request.orphaned
+            || request.retrying
+            || request.stranded
+            || !request.labels.is_empty()
+            || !self.relatives.is_empty()
+        {
+            return Vec::new();
+        }
+        let mut sessions = stored::list(state, &self.access);
+        sessions.retain(|summary| {
+            summary.generation <= newest
+                && request.version.is_empty()
+                && self.wants(summary.finished.is_some())
+                && request.covers_times(summary.started.0, summary.finished.map_or(0, |time| time.0))
+                && self.matches_request(&summary.id, (&summary.app, ""), summary.status)
+        });
+        sessions
     }
 
     fn finished(&self, store: &HistoryStore, newest: Generation) -> io::Result<Matches> {
@@ -202,6 +280,9 @@ impl Search {
         mut candidates: Candidates<'_>,
         newest: Generation,
     ) -> io::Result<Matches> {
+        for id in &self.relatives.runs_of {
+            candidates.extend(store.find(&self.apps, &SessionId(id.clone()))?.map(|it| it.generation));
+        }
         let (mut found, mut next) = (Matches::default(), Some(newest));
         while let Some(from) = next
             && let Some(session) = candidates.skip_from(from)?
@@ -239,6 +320,7 @@ impl Search {
         // The disk may be ahead of this copy of the state, and an earlier release may have left summaries of deleted sessions.
         if self.request.covers_times(summary.started.0, summary.finished.map_or(0, |time| time.0))
             && (!self.request.orphaned || summary.orphans > 0)
+            && self.matches_version(|| summary.versions.clone())
             && self.matches(
                 &summary.id,
                 (&summary.app, &summary.workflow),

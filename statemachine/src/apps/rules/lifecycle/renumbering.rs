@@ -73,6 +73,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
             resolutions: _,
             answers: _,
             is_rehearsal: _,
+            imported_answers: _,
             discrepancies: _,
             originals: _,
             revocable: _,
@@ -97,6 +98,7 @@ fn renumber_placement(placement: &mut Placement, successor: impl Fn(RoleId) -> O
         epoch_after_loss: _,
         layout: _,
         grants: _,
+        checkpoint: _,
     } = placement;
     if let Some(Relocations { destinations, restarts: _ }) = relocations.as_deref_mut() {
         let old = std::mem::take(destinations).into_iter();

@@ -127,7 +127,7 @@ fn start_from(
     }
     let resolved = match accepted_for {
         Some((id, spec)) => Ok((*id, spec)),
-        None => context.state.resolve_for(&start.app, start.pin.as_deref()),
+        None => context.state.resolve_for(&start.app, start.pin.as_deref(), start.choice.as_deref()),
     };
     let name = resolved.as_ref().map_or_else(|_| start.app.clone(), |(_, spec)| spec.name());
     let is_reused = start.reuses_finished && context.state.history.in_state(&start.id).is_some();
@@ -287,6 +287,16 @@ fn separate_from_original(session: &mut AppSession) {
 }
 
 pub(crate) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Result<AppReply, Refusal> {
+    let reply = start_saved(context, restore)?;
+    if restore.saved.starts_fork {
+        revocations::register(context, Generation(context.entry));
+    } else if reply == (AppReply::Started { created: true }) && context.level.has(Feature::Holds) {
+        pause_at_start(context, SNAPSHOT_PAUSE.to_owned())?;
+    }
+    Ok(reply)
+}
+
+pub(super) fn start_saved(context: &mut ApplyContext<'_>, restore: &Restore) -> Result<AppReply, Refusal> {
     let Restore { id, revision, timeout_ms, labels, saved } = restore;
     if !saved.is_consistent() {
         return Err(Refusal::Invalid("the snapshot is damaged: its roles are not those of its protocol".to_owned()));
@@ -317,22 +327,21 @@ pub(crate) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
         sessions: saved.sessions.clone(),
         ..Start::default()
     };
-    let reply = start_from(context, &start, (Some(saved), saved.provenance.clone()), None)?;
-    if saved.starts_fork {
-        revocations::register(context, Generation(context.entry));
-    } else if reply == (AppReply::Started { created: true }) && context.level.has(Feature::Holds) {
-        let now = context.now;
-        context.change(Generation(context.entry), |session, _, effects| {
-            session.lifecycle.pause = Some(Box::new(Pause { reason: SNAPSHOT_PAUSE.to_owned(), retry: None }));
-            session.lifecycle.suspend_timeout(now);
-            // This pause has not asked what the original's may have.
-            if let Some(rollbacks) = &mut session.past.rollbacks {
-                rollbacks.withdraw_questions();
-            }
-            holds::halt(session, effects);
-        })?;
-    }
-    Ok(reply)
+    start_from(context, &start, (Some(saved), saved.provenance.clone()), None)
+}
+
+/// Pauses the session that this entry has started.
+pub(super) fn pause_at_start(context: &mut ApplyContext<'_>, reason: String) -> Result<(), Refusal> {
+    let now = context.now;
+    context.change(Generation(context.entry), |session, _, effects| {
+        session.lifecycle.pause = Some(Box::new(Pause { reason, retry: None }));
+        session.lifecycle.suspend_timeout(now);
+        // This pause has not asked what the original's may have.
+        if let Some(rollbacks) = &mut session.past.rollbacks {
+            rollbacks.withdraw_questions();
+        }
+        holds::halt(session, effects);
+    })
 }
 
 fn new_session(
@@ -360,6 +369,11 @@ fn new_session(
     // A workflow that the call lacks belongs to the app's service.
     let is_foreign = |pin: &Pin| pin.is_held && pin.app == spec.app && pin.revision.is_some_and(|own| own != revision);
     session.binding.pin = start.pin.clone().filter(|pin| !is_foreign(pin));
+    if let Some(choice) = start.choice.as_ref().filter(|choice| choice.revision == revision) {
+        let own = choice.versions.iter().filter(|(role, _)| spec.settings(role).is_some());
+        session.binding.versions = own.map(|(role, version)| (role.clone(), version.clone())).collect();
+        session.binding.is_chosen = true;
+    }
     session.traces.join(start.trace.as_ref());
     session.flow.join(start.flow.clone(), spec.max_concurrent_per_key, start.debounce.is_some());
     if let Some(debounce) = &start.debounce {

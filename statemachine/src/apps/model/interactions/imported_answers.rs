@@ -1,0 +1,36 @@
+//! The answers of an external role that an imported deployment session had stored past its stable line.
+//!
+//! The other roles repeat their work from that line, and may ask something else this time. An answer is therefore held
+//! until the role receives its question again, and a different question withdraws it and all later ones.
+
+use serde::{Deserialize, Serialize};
+
+use crate::apps::model::{Payload, Question};
+
+/// A message that the role had received, with the signals that followed it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ImportedQuestion {
+    /// Counts the role's receives from 1.
+    pub(crate) number: u64,
+    /// `None` if the signals were sent in advance.
+    pub(crate) digest: Option<[u8; 32]>,
+    pub(crate) answers: Vec<ImportedAnswer>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ImportedAnswer {
+    pub(crate) label: String,
+    pub(crate) payload: Payload,
+}
+
+impl ImportedQuestion {
+    /// Whether this message has the same sender, label and payload.
+    pub(crate) fn equals(&self, question: &Question) -> bool {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&question.from.0.to_be_bytes());
+        hasher.update(&(question.label.len() as u64).to_be_bytes());
+        hasher.update(question.label.as_bytes());
+        hasher.update(&question.payload.data);
+        self.digest.is_none_or(|digest| hasher.finalize() == digest)
+    }
+}

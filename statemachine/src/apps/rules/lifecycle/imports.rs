@@ -1,0 +1,143 @@
+//! Starts the session that continues a stored deployment session, and later delivers that session's answers.
+
+use std::collections::VecDeque;
+
+use rekindle_protocol::image::RoleId;
+
+use super::starting;
+use crate::apps::history::spill;
+use crate::apps::model::interactions::imported_answers::{ImportedAnswer, ImportedQuestion};
+use crate::apps::model::{AppEffect, AppSession, Payload, Question, Restore, Signal};
+use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::supervision::journals::release_output;
+use crate::ids::{EntryTime, Epoch, Generation};
+use crate::reply::{AppReply, Refusal};
+
+/// What the new session takes over besides its journals.
+pub(crate) struct Carryover {
+    pub(crate) roles: Vec<CarriedRole>,
+    /// No earlier incarnation is higher. An agent numbers a role's incarnations from its assignment's epoch on.
+    pub(crate) epoch: Epoch,
+    /// The reason of a pause, which only an operator may end.
+    pub(crate) pause: Option<String>,
+}
+
+pub(crate) struct CarriedRole {
+    /// The number of outputs that the limit on unread outputs has deleted.
+    pub(crate) deleted_outputs: u64,
+    /// The later outputs, up to the role's checkpoint.
+    pub(crate) outputs: Vec<Payload>,
+    pub(crate) answers: CarriedAnswers,
+}
+
+#[derive(Default)]
+pub(crate) struct CarriedAnswers {
+    /// They follow no question past the line.
+    pub(crate) due: Vec<ImportedAnswer>,
+    pub(crate) held: VecDeque<ImportedQuestion>,
+    /// The number of answers that cannot be matched with their questions.
+    pub(crate) withdrawn: usize,
+}
+
+pub(crate) fn import(
+    context: &mut ApplyContext<'_>,
+    restore: &Restore,
+    carryover: Carryover,
+) -> Result<AppReply, Refusal> {
+    let reply = starting::start_saved(context, restore)?;
+    if reply != (AppReply::Started { created: true }) {
+        return Err(Refusal::IdInUse(restore.id.clone()));
+    }
+    let now = context.now;
+    context.change(Generation(context.entry), |session, spec, effects| {
+        session.placement.epoch = carryover.epoch;
+        for (id, role) in (0..).map(RoleId).zip(carryover.roles) {
+            carry_outputs(session, id, role.deleted_outputs, role.outputs, effects);
+            if spec.is_external(session.network(spec).role_name(id)) {
+                carry_answers(session, id, role.answers, now);
+            }
+        }
+        session.measure();
+    })?;
+    if let Some(reason) = carryover.pause {
+        starting::pause_at_start(context, reason)?;
+    }
+    Ok(reply)
+}
+
+fn carry_outputs(
+    session: &mut AppSession,
+    id: RoleId,
+    deleted: u64,
+    outputs: Vec<Payload>,
+    effects: &mut Vec<AppEffect>,
+) {
+    if deleted > 0 {
+        // A chunk without outputs tells readers to skip to its number.
+        let gap = &mut session.past.roles[id.index()].outputs;
+        gap.count = deleted;
+        session.spilled_bytes += spill(session.generation, id, gap, effects);
+    }
+    for output in outputs {
+        release_output(session, id, output, effects);
+    }
+}
+
+fn carry_answers(session: &mut AppSession, id: RoleId, answers: CarriedAnswers, now: EntryTime) {
+    buffer(session, id, answers.due, None, now);
+    report_withdrawn(session, id, answers.withdrawn, now);
+    if !answers.held.is_empty() {
+        session.rollbacks_mut().imported_answers.insert(id, answers.held);
+    }
+}
+
+/// Compares a message that an external role has received with the one that it had received at that point before the
+/// import, and delivers or withdraws the answers that wait for it.
+pub(crate) fn answer(
+    session: &mut AppSession,
+    id: RoleId,
+    question: &Question,
+    now: EntryTime,
+    effects: &mut Vec<AppEffect>,
+) {
+    let Some(rollbacks) = &mut session.past.rollbacks else { return };
+    let Some(mut held) = rollbacks.imported_answers.remove(&id) else { return };
+    let skipped = rollbacks.effects_of(id).map_or(0, |effects| effects.withdrawn_questions);
+    let number = question.number.saturating_sub(skipped);
+    let repeated = held.pop_front_if(|earlier| earlier.number == number && earlier.equals(question));
+    if held.front().is_some_and(|next| next.number > number) {
+        rollbacks.imported_answers.insert(id, held);
+    } else {
+        report_withdrawn(session, id, held.iter().map(|earlier| earlier.answers.len()).sum(), now);
+    }
+    if let Some(earlier) = repeated.filter(|earlier| !earlier.answers.is_empty()) {
+        let is_bound = earlier.digest.is_some() && !question.answers.is_empty();
+        buffer(session, id, earlier.answers, is_bound.then_some(question.number), now);
+        session.notify(effects);
+    }
+}
+
+/// Buffers signals as if a client sent them now, so only the first one can be bound to a question.
+fn buffer(
+    session: &mut AppSession,
+    role: RoleId,
+    answers: Vec<ImportedAnswer>,
+    mut question: Option<u64>,
+    time: EntryTime,
+) {
+    for ImportedAnswer { label, payload } in answers {
+        session.bytes += payload.size() as u64;
+        let number = session.signals.next_number();
+        session.signals.buffered.push(Signal { number, role, label, payload, time, question: question.take() });
+    }
+}
+
+fn report_withdrawn(session: &mut AppSession, role: RoleId, count: usize, now: EntryTime) {
+    if count > 0 {
+        let text = format!(
+            "{count} of the answers from before the import cannot be matched with their questions, and are withdrawn; \
+             answer again"
+        );
+        session.log_line(role, "warning", text, now);
+    }
+}

@@ -1,0 +1,141 @@
+//! Presents a deployment session that a release up to 0.8.0 stored in the form of an app session.
+
+use rekindle_protocol::image::{Image, RoleId};
+
+use super::import::json;
+use crate::apps::history::summary::{Details, RoleDetails, Summary};
+use crate::apps::model::{AppClock, Log, LogLine, Outputs, Payload, Recovery, Status, limits};
+use crate::deployment::events::SessionEventKind;
+use crate::deployment::session::{Phase, Role, Session};
+use crate::ids::{EntryTime, SessionId};
+use crate::machine::view::View;
+use crate::reply::Outcome;
+
+/// The revision of a stored session. Those of apps count from 1.
+pub const NO_REVISION: u64 = 0;
+
+/// A stored deployment session, with what is needed to display it.
+#[derive(Clone, Copy, Debug)]
+pub struct StoredSession<'a> {
+    pub session: &'a Session,
+    pub image: &'a Image,
+}
+
+impl View {
+    pub fn stored_session(&self, id: &SessionId) -> Option<StoredSession<'_>> {
+        let session = self.session(id)?;
+        Some(StoredSession { session, image: self.protocol(&session.protocol)? })
+    }
+
+    pub fn app_clock(&self) -> AppClock {
+        self.state.apps.clock
+    }
+}
+
+impl StoredSession<'_> {
+    /// The name of its protocol stands for the app. An unfinished session is paused, since no agent runs it.
+    pub fn summary(&self, clock: AppClock) -> Summary {
+        let session = self.session;
+        let (status, reason, finished) = match &session.phase {
+            Phase::Ended { outcome, reason, time } => {
+                let status = match outcome {
+                    Outcome::Completed => Status::Completed,
+                    Outcome::Failed => Status::Failed,
+                    Outcome::Cancelled => Status::Cancelled,
+                };
+                (status, reason.as_ref().map(ToString::to_string).unwrap_or_default(), Some(real_time(clock, *time)))
+            }
+            Phase::Gathering(_) | Phase::Restoring(_) | Phase::Running => (Status::Paused, self.pause_reason(), None),
+        };
+        Summary {
+            id: session.id.clone(),
+            generation: session.generation,
+            app: self.image.name.clone(),
+            revision: NO_REVISION,
+            status,
+            reason,
+            started: real_time(clock, session.started),
+            finished,
+            labels: <_>::default(),
+            agent: None,
+            workflow: String::new(),
+            flow: <_>::default(),
+            orphans: 0,
+            resolutions: Vec::new(),
+            provenance: None,
+            erased_blobs: Vec::new(),
+            erased_at: 0,
+            versions: <_>::default(),
+        }
+    }
+
+    fn pause_reason(&self) -> String {
+        let id = &self.session.id;
+        let reason =
+            format!("an earlier release started it; `rekindle session start FILE --session {id}` continues it");
+        match &self.session.paused {
+            Some(pause) => format!("{reason}; it was paused before: {}", pause.reason),
+            None => reason,
+        }
+    }
+
+    /// Each failure of a role counts as a recovery, and the stored stderr tails make up the log.
+    pub fn details(&self, clock: AppClock) -> Details {
+        let Self { session, image } = *self;
+        let (mut recoveries, mut log) = (Vec::new(), Log::default());
+        for event in &session.events {
+            let time = real_time(clock, event.time);
+            match &event.kind {
+                SessionEventKind::RoleFailed { role, cause, .. } => {
+                    let cause = format!("role `{}` {}", image.role_name(*role), cause.describe(session.spec.rules));
+                    recoveries.push(Recovery { time, cause, role: Some(*role), stays_down: false, death: None });
+                }
+                SessionEventKind::StderrTail { role, words, .. } => {
+                    for line in words.lines() {
+                        log.push(LogLine { time, role: *role, level: "info".to_owned(), text: line.to_owned() });
+                    }
+                }
+                _ => {}
+            }
+        }
+        recoveries.drain(..recoveries.len().saturating_sub(limits::SUMMARY_ENTRIES));
+        let roles = image.roles.iter().zip(&session.spec.roles).zip(&session.roles);
+        let roles = roles.map(|((name, spec), role)| RoleDetails {
+            name: name.clone(),
+            external: spec.is_external(),
+            question: None,
+            deadline: None,
+            outputs: released_outputs(role),
+            agents: Vec::new(),
+        });
+        Details {
+            input: Payload::default(),
+            result: None,
+            result_role: RoleId(0),
+            roles: roles.collect(),
+            steps: Vec::new(),
+            branches: Vec::new(),
+            recoveries,
+            log,
+            rollbacks: Vec::new(),
+            orphaned: Vec::new(),
+            published: <_>::default(),
+            waits: Vec::new(),
+            exchanges: Vec::new(),
+            timeline: <_>::default(),
+            unread: Vec::new(),
+            used_callbacks: Vec::new(),
+            withdrawn_callbacks: Vec::new(),
+            patches_off: Vec::new(),
+        }
+    }
+}
+
+fn released_outputs(role: &Role) -> Outputs {
+    let count = role.outputs(0).last().map_or(0, |(number, _)| number);
+    Outputs { count, recent: role.outputs(0).map(|(_, text)| json(text)).collect() }
+}
+
+fn real_time(clock: AppClock, time: EntryTime) -> EntryTime {
+    EntryTime(time.0.saturating_add_signed(clock.offset_ms().unwrap_or_default()))
+}
