@@ -458,6 +458,9 @@ pub struct CallInfo {
     /// Like `request`, for a step whose signature is incomplete. It only decides whether the step retries one in doubt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<String>,
+    /// The digests that the signature would have for each small integer that the step captures, if that were one less or one more.
+    #[serde(skip_serializing_if = "is_default")]
+    pub adjacent: Vec<u64>,
     #[serde(skip_serializing_if = "is_default")]
     pub signature: Option<Box<Signature>>,
     /// The line of the app that calls the step, for the error if a replay differs.

@@ -3,7 +3,9 @@
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::rollback::effects::Call;
-use rekindle_statemachine::apps::rollback::ledger::{Decision, Doubt, Guard, KeyOffer, OfferState};
+use rekindle_statemachine::apps::rollback::ledger::{
+    Decision, Doubt, DoubtNote, Guard, KeyOffer, LeftoverId, OfferState,
+};
 use rekindle_statemachine::printable::{shell_word, with_flags};
 use rekindle_wire::outcomes::{Cause, Miss};
 
@@ -36,6 +38,24 @@ fn compare((own, own_identity): (&Call, Option<u64>), (its, its_identity): (&Cal
     verdict(is_same, [one, other].iter().all(|signature| !signature.opaque && signature.varies.is_empty()))
 }
 
+/// Whether the two differ only in captured counters that have moved by one. A retry loop makes such calls, and so does a loop over
+/// consecutive numbers.
+fn differs_by_counter(own: &Call, step: &Step, its: &Call) -> bool {
+    let Some(info) = &step.call else { return false };
+    let Some((one, other)) = own.signature.as_deref().zip(its.signature.as_deref()) else { return false };
+    let differences = other.differences(one).unwrap_or_default();
+    one.code == other.code
+        && !differences.is_empty()
+        && differences.iter().all(|argument| info.adjacent.contains(&argument.1))
+}
+
+/// The terms on which an equal call continues a step whose attempt has just failed.
+fn offer_after(call: &Call, step: &Step, miss: Miss) -> Option<KeyOffer> {
+    let state = if miss.retry && step.interest == Interest::Awaited { OfferState::Held } else { OfferState::Open };
+    let guard = guard_of(call, miss).filter(|_| call.is_unknown())?;
+    Some(KeyOffer { state, guard, identity: describe::identity(step) })
+}
+
 /// `None` if the step has shown no use for its key.
 fn guard_of(call: &Call, miss: Miss) -> Option<Guard> {
     if miss.lookup.is_some() && !call.is_idempotent() {
@@ -54,11 +74,26 @@ impl CallLog {
     pub(crate) fn assess_offer(&mut self, role: RoleId, step: &Step, miss: Miss, env: &Env, reporter: &mut Reporter) {
         let key = step.attempt.step();
         let Some(call) = self.call(role, key).filter(|_| env.rules.kept_keys) else { return };
-        let state = if miss.retry && step.interest == Interest::Awaited { OfferState::Held } else { OfferState::Open };
-        let guard = guard_of(call, miss).filter(|_| call.is_unknown());
-        let offer = guard.map(|guard| KeyOffer { state, guard, identity: describe::identity(step) });
+        let offer = offer_after(call, step, miss);
         if offer != call.offer {
             self.decide(Decision::Offer { role, key: key.to_owned(), offer }, env, reporter);
+        }
+    }
+
+    /// Likewise for an attempt that a cut has passed while it ran. The call that claims its failure inherits the offer.
+    pub(crate) fn assess_offer_of_leftover(
+        &mut self,
+        id: LeftoverId,
+        step: &Step,
+        miss: Miss,
+        env: &Env,
+        reporter: &mut Reporter,
+    ) {
+        let Some(leftover) = self.state.leftover(&id).filter(|_| env.rules.kept_keys) else { return };
+        let offer = offer_after(&leftover.call, step, miss);
+        if offer != leftover.call.offer {
+            let (role, id) = id;
+            self.decide(Decision::Assess { role, note: DoubtNote::Offer { id, offer } }, env, reporter);
         }
     }
 
@@ -95,7 +130,11 @@ impl CallLog {
         let offered = keys.filter_map(|key| effects.offered(key).map(|(call, offer)| (key, call, offer)));
         let (mut equal, mut unverified) = (Vec::new(), Vec::new());
         for (key, call, offer) in offered {
-            match compare((&request.call, describe::identity(step)), (call, offer.identity)) {
+            let likeness = match compare((&request.call, describe::identity(step)), (call, offer.identity)) {
+                Likeness::Different if differs_by_counter(&request.call, step, call) => Likeness::Unverified,
+                likeness => likeness,
+            };
+            match likeness {
                 Likeness::Equal => equal.push((key, call, offer)),
                 Likeness::Unverified if matches!(offer.guard, Guard::Key | Guard::Lookup) => {
                     unverified.push((key.clone(), offer));
@@ -129,7 +168,7 @@ fn describe_dispute(request: &Request, earlier: &str, env: &Env) -> String {
          needs that call's idempotency key, and any other call needs a new one\n\
          hint: ask your provider about the earlier call. `rekindle session resume {id}` makes the new call under a new key, and \
          `rekindle session repair {repair}` gives the earlier one its result instead; to avoid this, \
-         pass everything that the step uses as arguments that can be encoded",
+         pass everything that the step uses as arguments that can be encoded, and keep the number of a retry out of it",
         request.call.describe()
     )
 }

@@ -288,7 +288,9 @@ impl CallLog {
         } else {
             call
         };
-        if has_happened && !leftover.is_loose {
+        // A rewind has run the steps before a child again, so that child now follows the new ones.
+        let is_rewound = leftover.call.is_child() && leftover.is_discarded && leftover.repair.is_none();
+        if has_happened && !leftover.is_loose && !is_rewound {
             call.place = inherited_place(role, id.0, leftover);
         }
         call.is_reported = is_effect && (keeps_report || leftover.call.is_reported);

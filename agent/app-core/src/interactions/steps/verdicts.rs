@@ -94,10 +94,14 @@ impl CallLog {
             let Some((id, leftover)) = self.last_displaced(role, key).filter(|(_, it)| it.call.is_effect()) else {
                 return;
             };
+            let id = id.clone();
             let doubt = after(leftover.call.is_unknown());
             if doubt != leftover.call.doubt {
                 let note = DoubtNote::Leftover { id: id.clone(), doubt };
                 self.decide(Decision::Assess { role, note }, env, reporter);
+            }
+            if let Some(miss) = miss {
+                self.assess_offer_of_leftover((role, id), step, miss, env, reporter);
             }
             return;
         }

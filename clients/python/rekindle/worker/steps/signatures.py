@@ -42,6 +42,7 @@ ALL = ("*",)
 _MAX_ENTRIES = 255
 _MAX_NAME_BYTES = 128
 _MAX_EXAMINED_TASKS = 32
+_MAX_COUNTER = 100
 _ABSENT = object()
 _DATE, _DURATION = "@date", "@duration"
 _CONSTANTS = "constants of the lambda"
@@ -174,6 +175,16 @@ def retry_identity(call: Call, signature: dict[str, Any]) -> str | None:
 
     request = Request(call)
     return None if request.is_opaque else request.digest
+
+
+def adjacent_digests(call: Call) -> list[int]:
+    """Those that the signature would have if a captured counter were one less or one more, as in the previous pass of a retry loop."""
+    function = call.function
+    if call.readonly or type(function) is not FunctionType or "<" not in function.__qualname__:
+        return []
+    values = (*(value for _, value in held(function)), *(function.__defaults__ or ()))
+    counters = (value for value in values if type(value) is int and abs(value) <= _MAX_COUNTER)
+    return [digest_literal(counter + change) for counter in counters for change in (-1, 1)]
 
 
 def _walk(run: RoleRun) -> type[Digests]:

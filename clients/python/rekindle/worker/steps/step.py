@@ -354,6 +354,8 @@ class Step:
             fields += f',"intent":{intent}'
         if self._signed and (identity := signatures.retry_identity(call, self._signed)):
             fields += f',"identity":"{identity}"'
+        if self._signed and (adjacent := signatures.adjacent_digests(call)):
+            fields += f',"adjacent":{adjacent}'
         is_exposed = "exposed" in run.start
         # A role that no failure rolls back pays for the digest only while it has a callback to hand out.
         if not (is_exposed or (run.checkpoint.holds and run.tokens)):

@@ -1,6 +1,8 @@
 """A rollback passes a step that has failed and waits for its retry."""
 
 import asyncio
+import contextlib
+import threading
 
 import pytest
 
@@ -201,3 +203,63 @@ def test_a_settlement_that_has_timed_out_does_not_act_after_the_compensation(clu
         handle = client.start(order)
         until(lambda: handle.status().finished)
     assert (calls, len(runs)) == (["book", "unbook"], 2)
+
+
+def test_a_retry_keeps_the_key_of_an_attempt_that_has_lost_its_reply_after_the_rollback(cluster):
+    protocol = "global protocol Order(role desk, role till) { pay() from desk to till; paid() from till to desk; }"
+    app = rekindle.App("late-loss", protocol=rekindle.Protocol(protocol))
+    is_rolled_back = threading.Event()
+
+    def pay():
+        calls.append(rekindle.idempotency_key())
+        if len(calls) == 1:
+            is_rolled_back.wait(TIMEOUT)
+            raise ConnectionResetError
+
+    @app.role("desk", deterministic=False)
+    async def desk(ctx):
+        runs.append(None)
+        await ctx.send("till", "pay")
+        if len(runs) == 1:
+            await crash_after(ctx, 1)
+        await ctx.receive("till")
+
+    @app.role("till")
+    async def till(ctx):
+        await ctx.receive("desk")
+        with contextlib.suppress(ConnectionError):
+            await ctx.step("pay", pay)
+        await ctx.step("pay", pay)
+        await ctx.send("desk", "paid")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start("late-loss")
+        until(lambda: handle.status().recoveries)
+        is_rolled_back.set()
+        handle.result(TIMEOUT, or_paused=True)
+        assert (len(calls), len(set(calls)), list(handle.status().orphaned_steps)) == (2, 1, [])
+
+
+def test_a_child_that_a_rewind_has_kept_follows_the_steps_that_ran_again(cluster):
+    app = rekindle.App("kept-child", claim_timeout="200ms")
+
+    @app.workflow
+    async def ship(ctx):
+        await ctx.step("ship", calls.append, "ship")
+
+    @app.workflow(deterministic=False)
+    async def order(ctx):
+        runs.append(None)
+        await reserve("room")
+        await ctx.call(ship)
+        if len(runs) == 1:
+            await ctx.signal("never")
+        if len(runs) == 2:
+            raise RuntimeError("crash")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(order)
+        until(lambda: handle.status().questions)
+        handle.rewind(step="reserve", confirm=[it.name for it in handle.rewind(step="reserve", dry_run=True).steps if it.name != "reserve"])
+        handle.result(TIMEOUT, or_paused=True)
+        assert (calls, list(handle.status().orphaned_steps)) == (["reserve", "ship", "unbook", "reserve"], [])

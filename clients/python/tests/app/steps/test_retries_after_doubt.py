@@ -121,3 +121,17 @@ def test_the_lookup_of_a_retry_waits_for_the_thread_that_has_timed_out(app, clus
 
     with app.serve(endpoints=cluster.endpoints) as client:
         assert [client.start(stay).result(TIMEOUT)] == BOOKINGS
+
+
+@pytest.mark.parametrize(("numbers", "status"), [((1, 2), "paused"), ((3, 2), "paused"), ((10, 20), "completed"), ((1001, 1002), "completed")])
+def test_a_closure_that_may_capture_the_number_of_its_retry_pauses(app, cluster, numbers, status):
+    @app.workflow
+    async def pay(ctx):
+        for number in numbers:
+            with contextlib.suppress(ConnectionError):
+                return await ctx.step("charge", lambda: charge.__wrapped__(number), idempotent=True)  # noqa: B023
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(pay)
+        info = until(lambda: (info := handle.status()).status in ("paused", "completed") and info)
+        assert (info.status, len(KEYS)) == (status, 1 if status == "paused" else 2)

@@ -192,6 +192,8 @@ pub enum DoubtNote {
     /// The effect of a step is to be undone although no cut has displaced it, so it becomes the leftover with this id. The step itself
     /// gets a new idempotency key: under the old one, a provider would answer with the effect that no longer exists.
     Detach { key: String, id: String, call: Box<Call> },
+    /// The offer of the leftover with this id, whose attempt has ended after the cut. From feature level 12 on.
+    Offer { id: String, offer: Option<KeyOffer> },
 }
 
 /// A leftover that has left the ledger without a claim. The state machine ends whatever it still holds for it.

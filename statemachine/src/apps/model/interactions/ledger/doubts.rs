@@ -22,7 +22,8 @@ use crate::apps::model::{AffectedStep, Call, Effects, Fate, Rollbacks, Verdict, 
 impl DoubtNote {
     pub(super) fn bytes(&self) -> usize {
         match self {
-            DoubtNote::Call { key, .. } | DoubtNote::Leftover { id: key, .. } => key.len(),
+            DoubtNote::Call { key, .. } => key.len(),
+            DoubtNote::Leftover { id, .. } | DoubtNote::Offer { id, .. } => id.len(),
             DoubtNote::Detach { key, id, call } => key.len() + id.len() + call.bytes(),
         }
     }
@@ -120,6 +121,9 @@ impl Rollbacks {
             }
             DoubtNote::Leftover { id, doubt } => {
                 effects.displaced.get_mut(id).into_iter().for_each(|leftover| leftover.call.doubt = *doubt);
+            }
+            DoubtNote::Offer { id, offer } => {
+                effects.displaced.get_mut(id).into_iter().for_each(|leftover| leftover.call.offer = *offer);
             }
             DoubtNote::Detach { key, id, call } => {
                 effects.passed_doubts.retain(|its, own| its != key || own.execution != call.execution);
