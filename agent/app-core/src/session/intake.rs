@@ -6,7 +6,7 @@ use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::printable::excerpt;
-use rekindle_wire::frames::{FromWorker, credit_cost};
+use rekindle_wire::frames::{FILE_CHECKPOINT, FromWorker, credit_cost};
 use rekindle_wire::matching::CLOCK_MEMO;
 use serde_json::json;
 
@@ -281,7 +281,10 @@ fn dispatch(
             }
             let abandoned = std::mem::take(&mut instance.sleeps);
             role.schedule_checkpoint(env.now);
-            Action::Checkpoint { state: logged(payload(content_type), "a checkpoint")?, abandoned }
+            let state = payload(content_type);
+            // The frame's reader has checked the size of a file.
+            let state = if state.content_type == FILE_CHECKPOINT { state } else { logged(state, "a checkpoint")? };
+            Action::Checkpoint { state, abandoned }
         }
         request => return accept_request(role, track, env, (reporter, calls), request, payload(None).data),
     };
@@ -323,8 +326,13 @@ fn accept_request(
             }
             return signals::accept(instance, env, header, value);
         }
+        FromWorker::Label { key, value } => {
+            let label = (key.clone(), Value { payload: Payload::json(json!(value).to_string()), digest: None });
+            signals::accept(instance, env, header, Payload::default())?;
+            Comparison { track, instance, env, reporter, calls }.label(label);
+            return Ok(());
+        }
         FromWorker::Withdraw { .. }
-        | FromWorker::Label { .. }
         | FromWorker::DeadLetters { .. }
         | FromWorker::Expect { .. }
         | FromWorker::Unread { .. }

@@ -7,6 +7,7 @@ use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::apps::rollback::ledger::Dispute;
+use rekindle_statemachine::apps::timeline::preview;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::{CREDIT_BYTES, ToWorker};
 
@@ -365,7 +366,7 @@ impl Runner<'_> {
                 }
             }
             Some(Action::Draw(drawn)) => {
-                self.stores.calls.note_draw(self.track, drawn, self.env, &mut self.stores.reporter);
+                self.stores.calls.note_draw((self.track, self.instance), drawn, self.env, &mut self.stores.reporter);
             }
             Some(Action::Reading(memo)) => {
                 let Stores { reporter, calls, .. } = &mut *self.stores;
@@ -430,6 +431,7 @@ impl Runner<'_> {
             return;
         }
         self.instance.matcher.pass_checkpoint();
+        let is_awaited = self.stores.checkpointer.note_checkpoint(self.track.role) || self.instance.has_stopped();
         let node = self.track.progress.cursor.head(machine);
         self.instance.held = self.env.borders.iter().any(|border| machine.loops.get(border).copied() == node);
         if self.stores.checkpointer.has_stable_line {
@@ -439,10 +441,10 @@ impl Runner<'_> {
             }
             self.instance.held |= self.instance.awaits_restart && self.env.borders.is_empty();
             self.stores.checkpointer.keep_tentative(self.track, self.track.checkpoint(state));
-        } else if self.candidate.is_none() || was_requested || self.instance.held || self.instance.has_stopped() {
+        } else if self.candidate.is_none() || was_requested || self.instance.held || is_awaited {
             let checkpoint = self.track.checkpoint(state);
             let candidate = Candidate::new(checkpoint, self.candidate.as_ref(), self.env.now);
-            *self.candidate = Some(if self.instance.has_stopped() { candidate.urgent() } else { candidate });
+            *self.candidate = Some(if is_awaited { candidate.urgent() } else { candidate });
         }
     }
 
@@ -461,7 +463,11 @@ impl Runner<'_> {
                 }
                 if !digests::is_same(payload, *digest, recorded) {
                     let at = place.as_ref().map(|it| excerpt(it, limits::NAME_BYTES));
-                    let what = format!("`{label}` to `{to}` has another payload than before");
+                    let mut what = format!("`{label}` to `{to}` has another payload than before");
+                    // The journal has only a digest of the earlier payload.
+                    if !self.env.spec.omits_arguments {
+                        what += &format!(", and is now `{}`", preview(payload, limits::LABEL_BYTES));
+                    }
                     return Err(Violation::Divergence { at, what });
                 }
                 let Stores { reporter, channels, .. } = &mut *self.stores;

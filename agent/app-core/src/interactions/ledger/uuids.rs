@@ -10,11 +10,31 @@ use crate::interactions::claims::rules::Request;
 use crate::interactions::{CallLog, Instance};
 use crate::journal::{Env, Reporter, Track};
 
+/// So many of a role's calls are searched for one of other code.
+const EXAMINED_CALLS: usize = 64;
+
 impl CallLog {
-    pub(crate) fn note_draw(&mut self, track: &Track, drawn: Drawn, env: &Env, reporter: &mut Reporter) {
+    /// A replay gets its answers at another pace than the first run, so it reports the same batch at another position. Only edited code
+    /// can have moved the batch.
+    pub(crate) fn note_draw(
+        &mut self,
+        (track, instance): (&Track, &Instance),
+        drawn: Drawn,
+        env: &Env,
+        reporter: &mut Reporter,
+    ) {
         let Progress { position, joined, ref sent, .. } = track.progress;
         let batch = Batch { number: drawn.number, position, sent: sent.sum(), joined, is_saved: drawn.saved };
-        if !self.state.draws_of(track.role).is_some_and(|draws| draws.knows(&batch)) {
+        let knows = |batch: Batch| self.state.draws_of(track.role).is_some_and(|draws| draws.knows(&batch));
+        let is_edited = || {
+            let signatures = self.state.calls_of(track.role).filter_map(|(_, call)| call.signature.as_deref());
+            signatures.take(EXAMINED_CALLS).any(|signature| signature.build != instance.matcher.build)
+        };
+        let is_repeated = || {
+            let is_replay = track.recorded().is_some() && !drawn.saved && !drawn.forked;
+            is_replay && knows(Batch { position: u64::MAX, ..batch }) && !is_edited()
+        };
+        if !knows(batch) && !is_repeated() {
             self.decide(Decision::Draw { role: track.role, batch, begins_fork: drawn.forked }, env, reporter);
         }
     }

@@ -47,7 +47,7 @@ pub(crate) struct Matcher {
     /// A call that could not be compared.
     pub(crate) unchecked: Option<String>,
     /// Identifies the instance's code.
-    pub(super) build: Option<u64>,
+    pub(crate) build: Option<u64>,
     /// Why the replay has stopped, and the position from which it differs.
     pub(crate) dispute: Option<Box<(Dispute, u64)>>,
     /// The key of the record that the wrong request has taken, if that has stopped the replay, and whether the right request

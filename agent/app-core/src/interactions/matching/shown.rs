@@ -1,18 +1,22 @@
-//! Compares the outputs, published values and replies of a replay with those that clients have seen. Each has a memo with its digest.
+//! Compares the outputs, published values, labels and replies of a replay with those that clients have seen. Each has a memo with its
+//! digest.
 //!
 //! An output is identified by its event, and a reply by its request. A published value has no event, and a restored role need not repeat
-//! it. So it is identified by the call that follows it, and of several values before one call only the last counts.
+//! it. So it is identified by the call that follows it, and of several values before one call only the last counts. The same holds
+//! for the values of each label.
 //!
 //! Edited code may show another value, and later replays repeat that one. The order of a set differs between processes,
-//! so the digest of JSON ignores the order in objects and arrays, and adjacent outputs may change places. Labels,
-//! stream items and the values of a stopping session are not compared. A rollback or a resize releases a role from its
+//! so the digest of JSON ignores the order in objects and arrays, and adjacent outputs may change places.
+//! Stream items and the values of a stopping session are not compared. A rollback or a resize releases a role from its
 //! earlier values. A checkpoint deletes the memos before it. Once a role has 1,024 memos, each kind of value shares 256
 //! more, in which newer values replace older ones.
 //!
 //! Invariant: a value stops a replay only if the same code has shown another one after the same events.
 
 use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::inbox::Note;
 use rekindle_statemachine::apps::journal::Event;
+use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Memo, ReplayNote};
 use rekindle_statemachine::apps::timeline::preview;
@@ -114,36 +118,54 @@ impl Comparison<'_> {
         if self.applies() { self.compare(&format!("reply/{signal}"), value, "it replies with") } else { Ok(()) }
     }
 
-    /// Notes a published value, whose action is the last in the queue. A replay keeps that back, so that a value which stops the replay
-    /// does not replace the one that clients have seen.
+    /// Notes a published value, whose action is the last in the queue.
     pub(crate) fn publish(&mut self, value: Value, has_resumed: bool) {
         if !self.applies() {
             return;
         }
-        let Instance { shown, actions, .. } = &mut *self.instance;
+        let shown = &mut self.instance.shown;
         // What a restored role publishes on its way to its loop is no part of the run that it continues.
         let is_prologue = shown.is_restored && !has_resumed && self.track.progress.position == shown.start;
         shown.published = (!is_prologue).then(|| Box::new(value));
-        let is_replay = shown.replay_end.is_some_and(|end| self.track.progress.position <= end);
-        shown.withheld = None;
-        if is_replay && let Some(Action::Note(note)) = actions.pop_back() {
-            shown.withheld = Some(note);
+        shown.withheld.retain(|note| !matches!(note, Note::Publish(_)));
+        self.withhold();
+    }
+
+    /// Like [`Comparison::publish`], for a label.
+    pub(crate) fn label(&mut self, (key, value): (String, Value)) {
+        let applies = self.applies();
+        let shown = &mut self.instance.shown;
+        let is_prologue = shown.is_restored && self.track.progress.position == shown.start;
+        shown.withheld.retain(|note| !matches!(note, Note::Label { key: its, .. } if *its == key));
+        shown.labels.remove(&key);
+        if applies && !is_prologue && shown.labels.len() < limits::LABELS {
+            shown.labels.insert(key, value);
+            self.withhold();
         }
     }
 
-    /// Judges or records the latest published value, if this frame is the call that follows it.
+    /// A replay keeps the last action back, so that a value which stops the replay does not replace the one that clients have seen.
+    fn withhold(&mut self) {
+        let Instance { shown, actions, .. } = &mut *self.instance;
+        let is_replay = shown.replay_end.is_some_and(|end| self.track.progress.position <= end);
+        if is_replay && let Some(Action::Note(note)) = actions.pop_back() {
+            shown.withheld.push(*note);
+        }
+    }
+
+    /// Judges or records the latest published value and labels, if this frame is the call that follows them.
     pub(crate) fn precede(&mut self, frame: &FromWorker) -> Result<(), Violation> {
         let shown = &mut self.instance.shown;
         match frame {
             FromWorker::Step { key, .. }
             | FromWorker::Sleep { key, .. }
             | FromWorker::Listen { key, .. }
-            | FromWorker::Call { key, .. } => self.follow_published(key)?,
+            | FromWorker::Call { key, .. } => self.follow_shown(key)?,
             FromWorker::Send { .. } | FromWorker::Receive { .. } => {
                 shown.messages.1 += 1;
-                if shown.published.is_some() {
+                if shown.published.is_some() || !shown.labels.is_empty() {
                     let (checkpoint, count) = shown.messages;
-                    self.follow_published(&format!("message/{checkpoint}/{count}"))?;
+                    self.follow_shown(&format!("message/{checkpoint}/{count}"))?;
                 }
             }
             FromWorker::Checkpoint { .. } => self.pass_checkpoint(),
@@ -155,20 +177,29 @@ impl Comparison<'_> {
             _ => {}
         }
         let Instance { shown, actions, .. } = &mut *self.instance;
-        actions.extend(shown.withheld.take().map(Action::Note));
+        actions.extend(shown.withheld.drain(..).map(|note| Action::Note(Box::new(note))));
         Ok(())
     }
 
-    fn follow_published(&mut self, call: &str) -> Result<(), Violation> {
-        let is_repeatable = self.applies() && !self.instance.shown.has_unrecorded_timer;
-        let Some(value) = self.instance.shown.published.take().filter(|_| is_repeatable) else { return Ok(()) };
+    fn follow_shown(&mut self, call: &str) -> Result<(), Violation> {
+        let published = self.instance.shown.published.take();
+        let labels = std::mem::take(&mut self.instance.shown.labels);
+        if !self.applies() || self.instance.shown.has_unrecorded_timer {
+            return Ok(());
+        }
         // A key may be longer than that of a memo.
-        let call = digest(&Payload::json(call));
-        self.compare(&format!("{PUBLISHED}{call:x}"), &value, "it publishes")
+        let short = |text: &str| digest(&Payload::json(text));
+        for (key, value) in labels {
+            let id = format!("label/{:x}/{:x}", short(call), short(&key));
+            self.compare(&id, &value, &format!("it sets the label `{key}` to"))?;
+        }
+        let Some(value) = published else { return Ok(()) };
+        self.compare(&format!("{PUBLISHED}{:x}", short(call)), &value, "it publishes")
     }
 
     /// A role that is restored here need not publish what it has published before.
     fn pass_checkpoint(&mut self) {
+        self.instance.shown.labels.clear();
         let (position, has_published) = (self.position(), self.instance.shown.published.take().is_some());
         if position < self.track.end() || !self.applies() {
             return;
@@ -241,6 +272,9 @@ impl Comparison<'_> {
         let (before, now) = (&record.preview, &self.preview(value));
         if before.is_empty() || now.is_empty() {
             return format!("{verb} another value than clients have seen");
+        }
+        if before == now {
+            return format!("{verb} another value than clients have seen, which differs after `{now}`");
         }
         let start = remedies::first_difference(before, now);
         format!(

@@ -1,11 +1,13 @@
-//! Collects a running role's outputs, published values and replies, for the comparison in [`super::shown`].
+//! Collects a running role's outputs, published values, labels and replies, for the comparison in [`super::shown`].
+
+use std::collections::BTreeMap;
 
 use rekindle_statemachine::apps::inbox::Note;
 use rekindle_statemachine::apps::payload::Payload;
 
 use crate::journal::digests;
 
-/// An output, a published value or a reply.
+/// An output, a published value, a label or a reply.
 #[derive(Clone, Debug)]
 pub(crate) struct Value {
     pub(crate) payload: Payload,
@@ -28,8 +30,10 @@ pub(crate) struct Shown {
     pub(super) replay_end: Option<u64>,
     /// The latest published value that no call has followed.
     pub(super) published: Option<Box<Value>>,
-    /// Its note, which waits for the comparison.
-    pub(super) withheld: Option<Box<Note>>,
+    /// Likewise for the labels, by key.
+    pub(super) labels: BTreeMap<String, Value>,
+    /// Their notes, which wait for the comparison.
+    pub(super) withheld: Vec<Note>,
     /// The position of the instance's last checkpoint, and the number of its sends and receives since then. Those have no keys.
     pub(super) messages: (u64, u64),
     pub(super) has_logged_edit: bool,

@@ -49,6 +49,16 @@ def test_unedited_code_that_shows_another_value_pauses(reprice, kind):
     assert handle.result(TIMEOUT, or_paused=True) == "1500"
 
 
+def test_unedited_code_that_sets_another_label_pauses(reprice):
+    handle = reprice("ctx.label('price', price)", {})
+    info = handle.status()
+    assert 'the label `price` to `"1500"`, where clients have seen `"1000"`' in info.reason
+    assert info.labels == {"price": "1000"}
+    handle.resume(accept_changes=True)
+    assert handle.result(TIMEOUT, or_paused=True) == "1500"
+    assert handle.status().labels == {"price": "1500"}
+
+
 def test_edited_code_may_show_another_value(reprice):
     handle = reprice("; ".join(SHOWS.values()), {"{'price'": "{'cents'"})
     assert handle.result(TIMEOUT, or_paused=True) == "1500"
