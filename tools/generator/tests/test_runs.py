@@ -120,6 +120,7 @@ def test_a_replay_takes_the_branch_of_its_first_run(capsys, language):
     assert " repeated readings" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_repair_keeps_the_draws_of_concurrent_steps_that_a_replay_has_repeated():
     """In about half of these runs, the replay reports a draw at an earlier position than the first run has."""
     assert run("typescript", [2749] * 12, "--replays") == 0
