@@ -11,7 +11,7 @@
 //! Keys that begin with 255 are derived by each node, and are never sent or saved: `255, 0` has the [`Marks`], `255, 1` the list of
 //! [`changes`], and `255, 2` the [`search_index`]. `255, 3` exists once that has the term for orphaned steps, which earlier releases lack.
 //! `255, 4` exists once its terms are hashed with the secret of an encrypted disk. `255, 5` lists the [`offloaded`] sessions' records,
-//! and `255, 6` has the [`residue`].
+//! `255, 6` has the [`residue`], and `255, 7` exists once the index has the terms for relatives, or is being rebuilt with them.
 
 pub(crate) mod catch_up;
 mod changes;
@@ -31,6 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use rekindle_proto::payload::Format;
+use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::history::{self, Finished, Store};
 use rekindle_statemachine::features::Feature;
@@ -52,6 +53,7 @@ const MARKS: Format = Format::disk("history's marks", 1);
 const MARKS_KEY: &[u8] = &[u8::MAX, 0];
 const ORPHANS_INDEXED_KEY: &[u8] = &[u8::MAX, 3];
 const KEYED_TERMS_KEY: &[u8] = &[u8::MAX, 4];
+const RELATIONS_INDEXED_KEY: &[u8] = &[u8::MAX, 7];
 /// Buffered changes are written once they have this size, and a page ends at about this size.
 const BATCH_BYTES: usize = 1 << 20;
 /// Sorts after every replicated key.
@@ -68,6 +70,8 @@ pub(crate) struct HistoryStore {
     progress: Arc<Mutex<Progress>>,
     /// Whether the search index has every summary on disk.
     is_indexed: Arc<AtomicBool>,
+    /// Whether a complete index has the terms for relatives, which releases before feature level 12 do not write.
+    indexes_relations: Arc<AtomicBool>,
     terms: Terms,
     sweeps: Arc<offloaded::Sweeps>,
 }
@@ -119,7 +123,16 @@ impl HistoryStore {
         let is_indexed = Arc::new(AtomicBool::new(marks.as_ref().is_some_and(|it| it.unindexed_from.is_none())));
         let residue = Residue::load(disk.as_ref())?;
         let progress = Arc::new(Mutex::new(Progress { marks, residue, ..Progress::default() }));
-        Ok(HistoryStore { disk, writer, replica, progress, is_indexed, terms: Terms(hash_key), sweeps: Arc::default() })
+        Ok(HistoryStore {
+            disk,
+            writer,
+            replica,
+            progress,
+            is_indexed,
+            indexes_relations: Arc::default(),
+            terms: Terms(hash_key),
+            sweeps: Arc::default(),
+        })
     }
 
     fn buffer(&self) -> &HistoryBuffer {
@@ -213,13 +226,36 @@ impl HistoryStore {
         self.writer.damage.note(merge(overlay, from, limit, scan))
     }
 
-    /// Runs until the derived keys are complete: waits for feature level 6, and indexes the summaries from before it.
+    /// Runs until the derived keys are complete: indexes the summaries from before feature level 6, and again those from before level 12.
     pub(super) async fn complete_index(self) -> io::Result<()> {
+        self.wait_until(|state| state.apps().history().is_indexed_in_store()).await?;
+        self.flush().await?;
+        let is_past_downgrade = |state: &StateMachine| state.level().has(Feature::IncrementalStorage);
+        if !is_past_downgrade(&self.replica.state()) {
+            self.index_remaining().await?;
+            self.wait_until(is_past_downgrade).await?;
+        }
+        if self.get_on_disk(RELATIONS_INDEXED_KEY)?.is_none()
+            && let Some(marks) = &mut self.progress.lock().await.marks
+        {
+            marks.unindexed_from = Some(Vec::new());
+            self.is_indexed.store(false, Ordering::Release);
+            let ops = vec![marks.put(), op(RELATIONS_INDEXED_KEY, Some(Bytes::new()))];
+            self.writer.write(ops, Durability::Buffered).await?;
+        }
+        self.indexes_relations.store(true, Ordering::Release);
+        self.index_remaining().await
+    }
+
+    async fn wait_until(&self, holds: impl Fn(&StateMachine) -> bool) -> io::Result<()> {
         let mut applied = self.replica.applied();
-        while !self.replica.state().apps().history().is_indexed_in_store() {
+        while !holds(&self.replica.state()) {
             applied.changed().await.map_err(io::Error::other)?;
         }
-        self.flush().await?;
+        Ok(())
+    }
+
+    async fn index_remaining(&self) -> io::Result<()> {
         while !self.is_indexed.load(Ordering::Acquire) {
             let mut progress = self.progress.lock().await;
             let Some(marks) = &mut progress.marks else { break };

@@ -10,6 +10,14 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class VersionState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    VERSION_STATE_UNSPECIFIED: _ClassVar[VersionState]
+    VERSION_STATE_CURRENT: _ClassVar[VersionState]
+    VERSION_STATE_CANARY: _ClassVar[VersionState]
+    VERSION_STATE_INACTIVE: _ClassVar[VersionState]
+    VERSION_STATE_WITHDRAWN: _ClassVar[VersionState]
+
 class ScheduleAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     SCHEDULE_ACTION_UNSPECIFIED: _ClassVar[ScheduleAction]
@@ -68,6 +76,11 @@ class AppAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     APP_ACTION_DELETE: _ClassVar[AppAction]
     APP_ACTION_RESIZE: _ClassVar[AppAction]
     APP_ACTION_RESUME_REPAIR: _ClassVar[AppAction]
+VERSION_STATE_UNSPECIFIED: VersionState
+VERSION_STATE_CURRENT: VersionState
+VERSION_STATE_CANARY: VersionState
+VERSION_STATE_INACTIVE: VersionState
+VERSION_STATE_WITHDRAWN: VersionState
 SCHEDULE_ACTION_UNSPECIFIED: ScheduleAction
 SCHEDULE_ACTION_PAUSE: ScheduleAction
 SCHEDULE_ACTION_RESUME: ScheduleAction
@@ -122,7 +135,7 @@ class Payload(_message.Message):
     def __init__(self, content_type: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class DeployRequest(_message.Message):
-    __slots__ = ("manifest", "sources", "bundle", "directory", "include", "schemas")
+    __slots__ = ("manifest", "sources", "bundle", "directory", "include", "schemas", "version")
     class SourcesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -136,37 +149,59 @@ class DeployRequest(_message.Message):
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     INCLUDE_FIELD_NUMBER: _ClassVar[int]
     SCHEMAS_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
     manifest: str
     sources: _containers.ScalarMap[str, str]
     bundle: bytes
     directory: str
     include: _containers.RepeatedScalarFieldContainer[str]
     schemas: str
-    def __init__(self, manifest: _Optional[str] = ..., sources: _Optional[_Mapping[str, str]] = ..., bundle: _Optional[bytes] = ..., directory: _Optional[str] = ..., include: _Optional[_Iterable[str]] = ..., schemas: _Optional[str] = ...) -> None: ...
+    version: str
+    def __init__(self, manifest: _Optional[str] = ..., sources: _Optional[_Mapping[str, str]] = ..., bundle: _Optional[bytes] = ..., directory: _Optional[str] = ..., include: _Optional[_Iterable[str]] = ..., schemas: _Optional[str] = ..., version: _Optional[str] = ...) -> None: ...
 
 class DeployReply(_message.Message):
-    __slots__ = ("app", "revision", "created", "warnings")
+    __slots__ = ("app", "revision", "created", "warnings", "version")
     APP_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
     app: str
     revision: int
     created: bool
     warnings: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ..., created: _Optional[bool] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+    version: str
+    def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ..., created: _Optional[bool] = ..., warnings: _Optional[_Iterable[str]] = ..., version: _Optional[str] = ...) -> None: ...
+
+class ReleaseRequest(_message.Message):
+    __slots__ = ("app", "version", "share", "role")
+    APP_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    version: str
+    share: int
+    role: str
+    def __init__(self, app: _Optional[str] = ..., version: _Optional[str] = ..., share: _Optional[int] = ..., role: _Optional[str] = ...) -> None: ...
+
+class ReleaseReply(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class RegisterWorkerRequest(_message.Message):
-    __slots__ = ("revision", "version", "roles", "run")
+    __slots__ = ("revision", "version", "roles", "run", "code")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     RUN_FIELD_NUMBER: _ClassVar[int]
+    CODE_FIELD_NUMBER: _ClassVar[int]
     revision: DeployRequest
     version: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     run: int
-    def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ..., version: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., run: _Optional[int] = ...) -> None: ...
+    code: int
+    def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ..., version: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., run: _Optional[int] = ..., code: _Optional[int] = ...) -> None: ...
 
 class RegisterWorkerReply(_message.Message):
     __slots__ = ("app", "revision", "created", "registration", "warnings", "is_run")
@@ -327,7 +362,7 @@ class ListAppsReply(_message.Message):
     def __init__(self, apps: _Optional[_Iterable[_Union[AppInfo, _Mapping]]] = ...) -> None: ...
 
 class AppInfo(_message.Message):
-    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms", "sessions", "workflows", "limits", "workers", "releases")
+    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms", "sessions", "workflows", "limits", "workers", "releases", "versions")
     class SessionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -348,6 +383,7 @@ class AppInfo(_message.Message):
     LIMITS_FIELD_NUMBER: _ClassVar[int]
     WORKERS_FIELD_NUMBER: _ClassVar[int]
     RELEASES_FIELD_NUMBER: _ClassVar[int]
+    VERSIONS_FIELD_NUMBER: _ClassVar[int]
     name: str
     revisions: _containers.RepeatedCompositeFieldContainer[AppRevision]
     active: int
@@ -361,7 +397,22 @@ class AppInfo(_message.Message):
     limits: _containers.RepeatedCompositeFieldContainer[AppLimit]
     workers: _containers.RepeatedCompositeFieldContainer[AppWorker]
     releases: _containers.RepeatedCompositeFieldContainer[ServiceRelease]
-    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ..., sessions: _Optional[_Mapping[str, int]] = ..., workflows: _Optional[_Iterable[_Union[AppWorkflow, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[AppLimit, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[AppWorker, _Mapping]]] = ..., releases: _Optional[_Iterable[_Union[ServiceRelease, _Mapping]]] = ...) -> None: ...
+    versions: _containers.RepeatedCompositeFieldContainer[AppVersion]
+    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ..., sessions: _Optional[_Mapping[str, int]] = ..., workflows: _Optional[_Iterable[_Union[AppWorkflow, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[AppLimit, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[AppWorker, _Mapping]]] = ..., releases: _Optional[_Iterable[_Union[ServiceRelease, _Mapping]]] = ..., versions: _Optional[_Iterable[_Union[AppVersion, _Mapping]]] = ...) -> None: ...
+
+class AppVersion(_message.Message):
+    __slots__ = ("name", "roles", "state", "share", "label")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    LABEL_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    state: VersionState
+    share: int
+    label: str
+    def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., state: _Optional[_Union[VersionState, str]] = ..., share: _Optional[int] = ..., label: _Optional[str] = ...) -> None: ...
 
 class AppWorker(_message.Message):
     __slots__ = ("name", "version", "roles", "agents", "revisions", "token", "leaving")
@@ -590,7 +641,7 @@ class AppAllowedMessage(_message.Message):
     def __init__(self, role: _Optional[str] = ..., to: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppStartRequest(_message.Message):
-    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision", "signal", "signal_payload", "reuse_finished", "request_id", "reuse_existing", "traceparent", "tracestate", "key", "priority", "debounce_ms", "run_registration")
+    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision", "signal", "signal_payload", "reuse_finished", "request_id", "reuse_existing", "traceparent", "tracestate", "key", "priority", "debounce_ms", "run_registration", "versions")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -605,6 +656,13 @@ class AppStartRequest(_message.Message):
         key: str
         value: int
         def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    class VersionsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     APP_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     INPUT_FIELD_NUMBER: _ClassVar[int]
@@ -624,6 +682,7 @@ class AppStartRequest(_message.Message):
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     DEBOUNCE_MS_FIELD_NUMBER: _ClassVar[int]
     RUN_REGISTRATION_FIELD_NUMBER: _ClassVar[int]
+    VERSIONS_FIELD_NUMBER: _ClassVar[int]
     app: str
     id: str
     input: Payload
@@ -643,7 +702,8 @@ class AppStartRequest(_message.Message):
     priority: int
     debounce_ms: int
     run_registration: str
-    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ..., revision: _Optional[int] = ..., signal: _Optional[str] = ..., signal_payload: _Optional[_Union[Payload, _Mapping]] = ..., reuse_finished: _Optional[bool] = ..., request_id: _Optional[bytes] = ..., reuse_existing: _Optional[bool] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., debounce_ms: _Optional[int] = ..., run_registration: _Optional[str] = ...) -> None: ...
+    versions: _containers.ScalarMap[str, str]
+    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ..., revision: _Optional[int] = ..., signal: _Optional[str] = ..., signal_payload: _Optional[_Union[Payload, _Mapping]] = ..., reuse_finished: _Optional[bool] = ..., request_id: _Optional[bytes] = ..., reuse_existing: _Optional[bool] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., debounce_ms: _Optional[int] = ..., run_registration: _Optional[str] = ..., versions: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class AppStartReply(_message.Message):
     __slots__ = ("created", "debounced_id")
@@ -1271,7 +1331,7 @@ class AppRolePlace(_message.Message):
     def __init__(self, state: _Optional[int] = ..., roles: _Optional[_Iterable[str]] = ..., next: _Optional[_Iterable[str]] = ..., sends: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppListRequest(_message.Message):
-    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search", "stranded", "retrying", "until_ms", "orphaned", "ended_since_ms", "ended_until_ms")
+    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search", "stranded", "retrying", "until_ms", "orphaned", "ended_since_ms", "ended_until_ms", "runs_of", "descendants_of", "version")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1292,6 +1352,9 @@ class AppListRequest(_message.Message):
     ORPHANED_FIELD_NUMBER: _ClassVar[int]
     ENDED_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     ENDED_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    RUNS_OF_FIELD_NUMBER: _ClassVar[int]
+    DESCENDANTS_OF_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
     app: str
     status: _containers.RepeatedScalarFieldContainer[AppStatus]
     labels: _containers.ScalarMap[str, str]
@@ -1305,7 +1368,10 @@ class AppListRequest(_message.Message):
     orphaned: bool
     ended_since_ms: int
     ended_until_ms: int
-    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[bool] = ..., until_ms: _Optional[int] = ..., orphaned: _Optional[bool] = ..., ended_since_ms: _Optional[int] = ..., ended_until_ms: _Optional[int] = ...) -> None: ...
+    runs_of: _containers.RepeatedScalarFieldContainer[str]
+    descendants_of: _containers.RepeatedScalarFieldContainer[str]
+    version: str
+    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[bool] = ..., until_ms: _Optional[int] = ..., orphaned: _Optional[bool] = ..., ended_since_ms: _Optional[int] = ..., ended_until_ms: _Optional[int] = ..., runs_of: _Optional[_Iterable[str]] = ..., descendants_of: _Optional[_Iterable[str]] = ..., version: _Optional[str] = ...) -> None: ...
 
 class AppListReply(_message.Message):
     __slots__ = ("sessions", "next_page_token")

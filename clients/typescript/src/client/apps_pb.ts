@@ -66,6 +66,7 @@ export const MESSAGES = {
     priority: [141, "int32"],
     debounceMs: [142, "uint64"],
     runRegistration: [160, "string"],
+    versions: [170, "string", "map"],
   },
   AppStartReply: {
     created: [1, "bool"],
@@ -128,6 +129,9 @@ export const MESSAGES = {
     orphaned: [9, "bool"],
     endedSinceMs: [241, "uint64"],
     endedUntilMs: [242, "uint64"],
+    runsOf: [243, "string", "repeated"],
+    descendantsOf: [244, "string", "repeated"],
+    version: [245, "string"],
   },
   AppListReply: {
     sessions: [1, "AppSession", "repeated"],
@@ -275,6 +279,7 @@ export const MESSAGES = {
     version: [2, "string"],
     roles: [3, "string", "repeated"],
     run: [4, "uint64"],
+    code: [5, "uint64"],
   },
   RegisterWorkerReply: {
     app: [1, "string"],
@@ -374,6 +379,7 @@ export const MESSAGES = {
     directory: [4, "string"],
     include: [5, "string", "repeated"],
     schemas: [170, "string"],
+    version: [171, "string"],
   },
   WorkerAgent: {
     name: [1, "string"],

@@ -97,7 +97,7 @@ pub(crate) async fn start(
     let mut state =
         StateStore::new(snapshots.clone(), history.clone(), records.clone(), received.clone(), supported, compactor);
     state.recover(&log).await?;
-    let raft = Raft::new(config.id.0, settings, network, log.clone(), state).await?;
+    let raft = Box::pin(Raft::new(config.id.0, settings, network, log.clone(), state)).await?;
     let own = target_name(&config.cluster, config.id.0)?;
     let validator = validator(&config, peer_reports.clone(), log.clone(), raft.clone());
     let directory = tokio::spawn(directory.follow(raft.clone()));

@@ -11,6 +11,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::join;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::history::{self, ERASED_LABEL, split_record_key, summary_key};
 use rekindle_statemachine::apps::offloading::{OffloadedPast, RecordId, is_record_key};
@@ -46,10 +47,15 @@ impl HistoryStore {
         self.writer.write(listed_op(&id.key(), Some(stored)).collect(), Durability::Buffered).await
     }
 
-    /// Deletes obsolete records, once the snapshot that has `apps` and ends at `index` is durable.
+    /// Deletes obsolete records, once `storing` has made the snapshot that has `apps` and ends at `index` durable. It finds them meanwhile.
     ///
     /// A record stays for one more snapshot, so that a peer whose own copy is damaged can still fetch it. After an erasure, it does not.
-    pub(in crate::raft) async fn sweep(&self, apps: Apps, index: u64) -> io::Result<()> {
+    pub(in crate::raft) async fn sweep(
+        &self,
+        apps: Apps,
+        index: u64,
+        storing: impl Future<Output = io::Result<()>>,
+    ) -> io::Result<()> {
         let mut earlier = self.sweeps.obsolete.lock().await;
         let erasure = apps.history().last_erasure();
         let follows_erasure = erasure > *self.sweeps.erased.borrow();
@@ -65,7 +71,9 @@ impl HistoryStore {
             drop(held);
             scanned.map(|()| (obsolete, apps))
         };
-        let (obsolete, apps) = self.writer.damage.note(run_low_priority(list).await?)?;
+        let (stored, listed) = join(storing, run_low_priority(list)).await;
+        stored?;
+        let (obsolete, apps) = self.writer.damage.note(listed?)?;
         let (due, kept): (Vec<_>, _) =
             obsolete.into_iter().partition(|key| follows_erasure || earlier.binary_search(key).is_ok());
         *earlier = kept;

@@ -1,4 +1,5 @@
-//! An inverted index of the finished sessions by status, app, label and orphaned steps, so that a search reads only summaries that may match.
+//! An inverted index of the finished sessions by status, app, label, orphaned steps and relatives, so that a search reads only summaries
+//! that may match.
 //!
 //! A key is `255, 2`, a hash of the term, and the key of a summary, so each term lists its sessions newest first. The keys are written
 //! and deleted in the same batch as their summary.
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use rekindle_proto::convert::apps as convert;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::history::{self, ERASED_LABEL, SUMMARIES_END, summary_generation, summary_key};
+use rekindle_statemachine::apps::provenance::{ancestor_ids, possible_ancestors, unnumbered};
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
 
@@ -62,6 +64,14 @@ impl Terms {
         self.term(&[b"label", key.as_bytes(), value.as_bytes()])
     }
 
+    fn earlier_run(&self, id: &str) -> Term {
+        self.term(&[b"earlier run", id.as_bytes()])
+    }
+
+    fn descendant(&self, ancestor: &str) -> Term {
+        self.term(&[b"descendant", ancestor.as_bytes()])
+    }
+
     /// The index keys of a stored summary. One that cannot be decoded has none; reading it reports the error.
     fn keys(&self, key: &[u8], value: &[u8]) -> Vec<Vec<u8>> {
         history::decode::<Summary>(value).map(|summary| self.keys_of(key, &summary)).unwrap_or_default()
@@ -72,7 +82,12 @@ impl Terms {
         // A resolution must leave the keys as they are, or the deletion of the summary would miss one.
         let orphaned = (summary.orphans > 0 || !summary.resolutions.is_empty()).then(|| self.orphaned());
         let labels = summary.labels.iter().map(|label| self.label(label));
-        terms.into_iter().chain(orphaned).chain(labels).map(|term| term.key(key)).collect()
+        let run = unnumbered(&summary.id.0).map(|(former, _)| self.earlier_run(former));
+        let label = |name: &str| summary.labels.get(name).map(String::as_str);
+        let ancestors = possible_ancestors(&summary.id.0, ancestor_ids(summary.provenance.as_deref()), label);
+        let ancestors: BTreeSet<&str> = ancestors.into_iter().collect();
+        let relations = ancestors.into_iter().map(|id| self.descendant(id)).chain(run);
+        terms.into_iter().chain(orphaned).chain(labels).chain(relations).map(|term| term.key(key)).collect()
     }
 
     /// The changes to the index that go with `writes`, and the key ranges of the sessions that those delete or erase.
@@ -127,11 +142,16 @@ pub(crate) struct Candidates<'a> {
     store: &'a HistoryStore,
     /// A session must have one term of each clause.
     clauses: Vec<Vec<Postings>>,
-    /// The sessions that were not flushed when the search began.
-    buffered: BTreeSet<Generation>,
+    /// The candidates without terms, such as the sessions that were not flushed when the search began.
+    others: BTreeSet<Generation>,
 }
 
 impl Candidates<'_> {
+    /// Adds a session that was found by its id, for which the index has no term.
+    pub(crate) fn extend(&mut self, session: Option<Generation>) {
+        self.others.extend(session);
+    }
+
     /// Returns `newest` if it is a candidate, and otherwise an older generation, with no candidate in between. `None` if none is left.
     /// Successive calls must not go back. Blocks.
     pub(crate) fn skip_from(&mut self, newest: Generation) -> io::Result<Option<Generation>> {
@@ -142,7 +162,7 @@ impl Candidates<'_> {
                 bound = bound.max(postings.seek(self.store, from)?);
             }
         }
-        Ok(bound.max(self.buffered.range(..=newest).next_back().copied()))
+        Ok(bound.max(self.others.range(..=newest).next_back().copied()))
     }
 }
 
@@ -158,13 +178,17 @@ impl HistoryStore {
             .chain(request.orphaned.then(|| self.terms.orphaned()))
             .map(|term| vec![Postings::new(term)]);
         let statuses: Vec<_> = request.status().map(|status| self.terms.status(status)).map(Postings::new).collect();
-        let clauses: Vec<_> = single.chain([statuses]).filter(|clause| !clause.is_empty()).collect();
+        let runs = request.runs_of.iter().map(|id| self.terms.earlier_run(id));
+        let relations = runs.chain(request.descendants_of.iter().map(|id| self.terms.descendant(id)));
+        let has_relations = self.indexes_relations.load(Ordering::Acquire);
+        let relations = relations.filter(|_| has_relations).map(Postings::new).collect();
+        let clauses: Vec<_> = single.chain([statuses, relations]).filter(|clause| !clause.is_empty()).collect();
         (!clauses.is_empty() && self.is_indexed.load(Ordering::Acquire)).then(|| {
             let buffered = self.buffer().range(&[], &SUMMARIES_END).records;
             Candidates {
                 store: self,
                 clauses,
-                buffered: buffered.keys().filter_map(|it| summary_generation(it)).collect(),
+                others: buffered.keys().filter_map(|it| summary_generation(it)).collect(),
             }
         })
     }

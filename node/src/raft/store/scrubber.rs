@@ -77,7 +77,7 @@ impl Scrubber {
         // The database replaces its write-ahead log only if it has something to flush.
         self.mark(done).await?;
         let mut spans = self.history.begin_scrub().await;
-        spans.extend([Table::Log, Table::Snapshot].map(Span::of));
+        spans.extend([Span::of(Table::Log), self.snapshots.residue().await?]);
         // Hold a writer handle: shutdown waits for all of them before it treats the database as closed.
         let held = (Arc::clone(&self.disk), self.writer.clone());
         let rewrite = move || {

@@ -9,7 +9,7 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use rekindle_proto::payload::Format;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
@@ -19,7 +19,7 @@ use crate::raft::encoding;
 use crate::raft::types::{LogId, Snapshot, SnapshotMeta};
 use crate::runtime::threads::{free_in_background, run_low_priority};
 use crate::storage::writer::{Writer, or_exit};
-use crate::storage::{Disk, Op, Table};
+use crate::storage::{Disk, Op, Span, Table};
 
 const CURRENT_KEY: &[u8] = b"snapshot";
 const CHUNK_BYTES: usize = 256 << 10;
@@ -37,8 +37,8 @@ pub(crate) const DESCRIPTION: Format = Format::disk("snapshot's description", 1)
 pub(crate) struct Snapshots {
     disk: Arc<dyn Disk>,
     writer: Writer,
-    /// Serializes whole stores. It protects no data, and is deliberately held across `.await`.
-    storing: Arc<Mutex<()>>,
+    /// Counts the stores that this process has completed in a row. It serializes them, and is deliberately held across `.await`.
+    storing: Arc<Mutex<u64>>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ impl Snapshots {
         meta: &SnapshotMeta,
         show: impl FnOnce(&mut dyn FnMut(&[u8])) + Send + 'static,
     ) -> io::Result<()> {
-        let _one_at_a_time = self.storing.lock().await;
+        let mut completed = self.storing.lock().await;
         let current = self.description()?;
         let old = current.as_ref().map_or(0, |current| current.generation);
         let generation = old + 1;
@@ -98,10 +98,24 @@ impl Snapshots {
         if current.is_some_and(|current| current.meta.last_log_id >= meta.last_log_id) {
             return self.reclaim(0..old).await;
         }
+        let earlier = std::mem::take(&mut *completed);
         let (bytes, mut ops) = self.write_in_background(move |disk| or_exit(write(disk, generation, show))).await?;
         ops.extend([describe(generation, bytes, meta), clear(0..generation)]);
         self.writer.commit(ops).await?;
+        *completed = earlier + 1;
         self.reclaim(0..generation).await
+    }
+
+    /// The keys under which the files may have bytes of snapshots that are older than the current one.
+    pub(super) async fn residue(&self) -> io::Result<Span> {
+        let completed = self.storing.lock().await;
+        // The first store of a process may reuse the generation of one that a crash has interrupted.
+        let current = self.description()?.filter(|_| *completed > 1);
+        let whole = Span::of(Table::Snapshot);
+        Ok(match current {
+            Some(current) => Span { to: key(current.generation - 1, u64::MAX), ..whole },
+            None => whole,
+        })
     }
 
     async fn reclaim(&self, generations: Range<u64>) -> io::Result<()> {
@@ -186,26 +200,29 @@ pub(crate) fn write(
     generation: u64,
     show: impl FnOnce(&mut dyn FnMut(&[u8])),
 ) -> io::Result<(u64, Vec<Op>)> {
-    let (mut held, mut length, mut outcome) = (BytesMut::new(), 0, Ok(()));
+    // One buffer for a whole file would grow to several times its size.
+    let mut chunks: Vec<Vec<u8>> = Vec::new();
+    let (mut length, mut outcome) = (0, Ok(()));
     let mut keys = (0..).map(|number| key(generation, number));
-    let mut cut = |held: &mut BytesMut| -> Vec<(Bytes, Bytes)> {
-        let data = held.split().freeze();
-        data.chunks(CHUNK_BYTES).zip(&mut keys).map(|(chunk, key)| (key, data.slice_ref(chunk))).collect()
+    let mut cut = |chunks: &mut Vec<Vec<u8>>| -> Vec<(Bytes, Bytes)> {
+        chunks.drain(..).zip(&mut keys).map(|(chunk, key)| (key, chunk.into())).collect()
     };
-    show(&mut |shown| {
-        for piece in shown.chunks(CHUNK_BYTES) {
-            if outcome.is_err() {
-                return;
+    show(&mut |mut shown| {
+        while !shown.is_empty() && outcome.is_ok() {
+            if let Some(chunk) = chunks.last_mut().filter(|chunk| chunk.len() < CHUNK_BYTES) {
+                let (piece, rest) = shown.split_at(shown.len().min(CHUNK_BYTES - chunk.len()));
+                chunk.extend_from_slice(piece);
+                length += piece.len();
+                shown = rest;
+            } else if chunks.len() == CHUNKS_PER_FILE {
+                outcome = disk.ingest(Table::Snapshot, &cut(&mut chunks));
+            } else {
+                chunks.push(Vec::with_capacity(CHUNK_BYTES));
             }
-            if held.len() + piece.len() > CHUNKS_PER_FILE * CHUNK_BYTES {
-                outcome = disk.ingest(Table::Snapshot, &cut(&mut held));
-            }
-            held.extend_from_slice(piece);
-            length += piece.len();
         }
     });
     outcome?;
-    let mut rest = cut(&mut held);
+    let mut rest = cut(&mut chunks);
     if length > MAX_INLINE_BYTES {
         disk.ingest(Table::Snapshot, &std::mem::take(&mut rest))?;
     }
@@ -309,6 +326,30 @@ mod tests {
             drop(snapshots);
             thread.join();
         }
+    }
+
+    #[tokio::test]
+    async fn a_scrub_removes_older_and_interrupted_snapshots_and_spares_a_fresh_one() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (snapshots, thread) = open(folder.path());
+        let files_with = |index| -> Vec<_> {
+            let marker = data(index, 32);
+            let has_marker = |bytes: Vec<u8>| bytes.windows(marker.len()).any(|window| window == marker);
+            let files = fs::read_dir(folder.path().join("db")).expect("a folder").flatten().map(|file| file.path());
+            files.filter(|file| fs::read(file).is_ok_and(has_marker)).collect()
+        };
+        write(snapshots.disk.as_ref(), 1, |take| take(&data(0, 2 * MAX_INLINE_BYTES))).expect("written");
+        for index in 1..=3 {
+            assert!(!files_with(index - 1).is_empty());
+            store(&snapshots, index, 2 * MAX_INLINE_BYTES).await;
+            let current = files_with(index);
+            let residue = snapshots.residue().await.expect("readable");
+            assert!(snapshots.disk.scrub(&[residue]).expect("scrubbed"));
+            assert!(files_with(index - 1).is_empty() && holds(&snapshots, index, 2 * MAX_INLINE_BYTES));
+            assert!(index == 1 || files_with(index) == current, "snapshot {index} was rewritten");
+        }
+        drop(snapshots);
+        thread.join();
     }
 
     #[tokio::test]

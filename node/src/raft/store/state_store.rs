@@ -7,6 +7,7 @@
 //! * state, last applied log id and membership belong to the same index;
 //! * the snapshot on disk never regresses, even if an older one is finished after a newer one was installed.
 
+use std::future::ready;
 use std::io;
 use std::sync::Arc;
 
@@ -273,7 +274,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         let erased = (state.apps().history().last_erasure() > 0).then(|| state.apps().clone());
         self.replica.install(index, state, named_at, endpoints(&self.membership));
         self.history.flush().await?;
-        if let Some(apps) = erased { self.history.sweep(apps, index).await } else { Ok(()) }
+        if let Some(apps) = erased { self.history.sweep(apps, index, ready(Ok(()))).await } else { Ok(()) }
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
@@ -288,8 +289,8 @@ impl RaftSnapshotBuilder<TypeConfig> for PendingSnapshot {
         let view = self.view.take().ok_or_else(|| io::Error::other("a snapshot is built once"))?;
         let apps = view.apps().clone();
         // Drop the view on that thread too: it retains the old copy of everything changed since, which grows with load.
-        self.snapshots.store(&self.meta, move |take| view.snapshot_in_chunks(take)).await?;
-        self.history.sweep(apps, self.meta.last_log_id.map_or(0, |last| last.index)).await?;
+        let storing = self.snapshots.store(&self.meta, move |take| view.snapshot_in_chunks(take));
+        self.history.sweep(apps, self.meta.last_log_id.map_or(0, |last| last.index), storing).await?;
         Ok(self.snapshots.stored(self.meta.clone()))
     }
 }

@@ -154,7 +154,8 @@ fn plan(
 ) -> Result<(Vec<Group>, v1::EraseSessionsReply), RequestError> {
     let (apps, store) = (cluster.replica.state().apps().clone(), cluster.consensus.history());
     let (own, mut groups) = (blobs::own_directory(cluster), BTreeMap::from([(None::<Name>, Group::default())]));
-    let mut paths = if targets.is_empty() { blobs::of_tombstones(store).map_err(unreadable)? } else { BTreeSet::new() };
+    let mut paths =
+        if targets.is_empty() { blobs::of_tombstones(cluster).map_err(unreadable)? } else { BTreeSet::new() };
     let (now, mut unrecorded) = (*cluster.replica.applied().borrow(), Vec::new());
     let mut erased_at = None;
     for target in targets {

@@ -2,6 +2,8 @@
 //!
 //! The labels `parent`, `forked_from`, `schedule` and `restored_from` show the same facts, but users can set and change those too.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::limits::CHILD_DEPTH;
@@ -77,5 +79,61 @@ pub fn is_cluster_label(id: &SessionId, provenance: Option<&Provenance>, name: &
         // The label's origin is unknown, but it only repeats a part of the id.
         (PARENT_LABEL | SCHEDULE_LABEL, None | Some(Starter::Unrecorded)) => id.0.contains(value),
         _ => false,
+    }
+}
+
+/// The ids that may be `PARENT` if this one is `PARENT:ROLE:NAME`, longest first.
+pub fn possible_parents(id: &str) -> Vec<&str> {
+    id.rmatch_indices(':').skip(1).map(|(end, _)| &id[..end]).collect()
+}
+
+/// Splits an id that looks like that of an earlier run, which is `ID@GENERATION`.
+pub fn unnumbered(id: &str) -> Option<(&str, u64)> {
+    let suffix = &id[id.rfind('@')?..];
+    Some((id.trim_end_matches(suffix), suffix[1..].parse().ok()?))
+}
+
+/// The ids of the sessions from which this one may descend, with repetitions. `label` reads one of its labels.
+///
+/// Without recorded `ancestors`, its label and its id may name ancestors of a source that has been deleted.
+pub fn possible_ancestors<'a>(
+    id: &'a str,
+    ancestors: impl Iterator<Item = &'a str>,
+    label: impl Fn(&str) -> Option<&'a str>,
+) -> Vec<&'a str> {
+    let mut ids: Vec<&str> = ancestors.collect();
+    let is_recorded = !ids.is_empty();
+    for source in [PARENT_LABEL, ORIGINAL_LABEL].into_iter().filter_map(label) {
+        ids.push(source);
+        if !is_recorded {
+            ids.extend([source, id].into_iter().flat_map(possible_parents));
+        }
+    }
+    ids
+}
+
+/// The ids of a session's recorded ancestors.
+pub fn ancestor_ids(provenance: Option<&Provenance>) -> impl Iterator<Item = &str> {
+    provenance.into_iter().flat_map(|it| &it.ancestors).map(|ancestor| ancestor.id.0.as_str())
+}
+
+/// Selects sessions by their relation to some ids.
+#[derive(Default)]
+pub struct Relatives {
+    pub runs_of: BTreeSet<String>,
+    pub descendants_of: BTreeSet<String>,
+}
+
+impl Relatives {
+    pub fn is_empty(&self) -> bool {
+        self.runs_of.is_empty() && self.descendants_of.is_empty()
+    }
+
+    /// `ancestors` returns the session's [`possible_ancestors`].
+    pub fn includes<'a>(&self, id: &str, ancestors: impl FnOnce() -> Vec<&'a str>) -> bool {
+        let is_run =
+            || self.runs_of.contains(id) || unnumbered(id).is_some_and(|(former, _)| self.runs_of.contains(former));
+        let descends = || ancestors().into_iter().any(|ancestor| self.descendants_of.contains(ancestor));
+        (!self.runs_of.is_empty() && is_run()) || (!self.descendants_of.is_empty() && descends())
     }
 }

@@ -32,6 +32,12 @@ def written_bytes(process: psutil.Process) -> int:
     return int(process.io_counters().write_bytes)
 
 
+def usage(node: psutil.Process) -> tuple[float, float, float, int]:
+    """The time, the CPU seconds of the node and of the finished commands, and the node's written bytes."""
+    own = psutil.Process().cpu_times()
+    return time.monotonic(), sum(node.cpu_times()[:2]), own.children_user + own.children_system, written_bytes(node)
+
+
 async def turn_bytes(options: argparse.Namespace) -> tuple[float, float]:
     """The mean bytes per turn around the early turn and the late one."""
     node_options = [*options.node_options, "--offload-after", "0s"]
@@ -73,7 +79,9 @@ async def turn_bytes(options: argparse.Namespace) -> tuple[float, float]:
 async def erasure_seconds(options: argparse.Namespace, sessions: int) -> tuple[float, bool]:
     """The median time to erase one of the chats, and whether the erasures have removed their markers."""
     node = WaitingNode(options, "chat", sessions, DISK_SLOT)
+    begun = time.monotonic()
     await node.fill()
+    node.report(f"generated in {time.monotonic() - begun:.0f} s")
     await node.start()
     await Capacity(node.cluster, options).settle()
     disk = sum(file.stat().st_size for file in Path(node.name).rglob("*.sst"))
@@ -94,12 +102,13 @@ async def erasure_seconds(options: argparse.Namespace, sessions: int) -> tuple[f
         # The earlier erasures have moved the last marker from the log into the tables.
         was_stored = id == ids[-1] and any(file.suffix == ".sst" for file in customer.files())
         await Capacity(node.cluster, options).settle()
-        before = (time.monotonic(), sum(process.cpu_times()[:2]), written_bytes(process))
+        before = usage(process)
         await node.cluster.cli("session", "erase", id, "--wait", "10m", "--endpoints", endpoint(node.slot))
-        after = (time.monotonic(), sum(process.cpu_times()[:2]), written_bytes(process))
-        costs.append([end - start for start, end in zip(before, after, strict=True)])
-    seconds, cpu, written = map(statistics.median, zip(*costs, strict=True))
-    node.report(f"an erasure takes {seconds:.2f} s and {cpu:.2f} s of CPU, and writes {written / 2**20:,.0f} MiB")
+        costs.append([end - start for start, end in zip(before, usage(process), strict=True)])
+    seconds, node_cpu, cli_cpu, written = map(statistics.median, zip(*costs, strict=True))
+    node.report(f"an erasure takes {seconds:.2f} s, and at most {max(cost[0] for cost in costs):.2f} s")
+    node.report(f"it takes {node_cpu:.2f} s of the node's CPU and {cli_cpu:.2f} s of the CLI's")
+    node.report(f"it writes {written / 2**20:,.0f} MiB")
     is_clean = was_stored and not customer.files()
     node.stop()
     return seconds, is_clean

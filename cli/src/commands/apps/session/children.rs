@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use rekindle_proto::v1::{AppSession, AppTimelineEntry, AppTimelineKind};
 use rekindle_rpc::{Client, ClientError};
+use rekindle_statemachine::apps::provenance::unnumbered;
 
 /// The timelines that have been read, by the parent's id.
 #[derive(Default)]
@@ -42,7 +43,7 @@ impl Timelines {
 
 impl Timeline {
     pub(super) fn lists(&self, child: &AppSession) -> bool {
-        let ids = [Some(child.id.as_str()), unnumbered(child).map(|(requested, _)| requested)];
+        let ids = [Some(child.id.as_str()), unnumbered(&child.id).map(|(requested, _)| requested)];
         let is_its =
             |entry: &AppTimelineEntry| ids.contains(&Some(entry.session.as_str())) && entry.time_ms <= child.started_ms;
         self.children.iter().any(is_its)
@@ -55,15 +56,4 @@ impl Timeline {
         self.children.iter().any(|child| extends(&child.session))
             || (!self.is_complete && self.roles.iter().any(|role| extends(&format!("{parent}:{role}"))))
     }
-}
-
-/// The ids that may be `PARENT` if this one is `PARENT:ROLE:NAME`, longest first.
-pub(super) fn possible_parents(id: &str) -> Vec<&str> {
-    id.rmatch_indices(':').skip(1).map(|(end, _)| &id[..end]).collect()
-}
-
-/// Splits an id that looks like that of an earlier run.
-pub(super) fn unnumbered(session: &AppSession) -> Option<(&str, u64)> {
-    let suffix = &session.id[session.id.rfind('@')?..];
-    Some((session.id.trim_end_matches(suffix), suffix[1..].parse().ok()?))
 }

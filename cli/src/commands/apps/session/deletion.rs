@@ -7,11 +7,11 @@ use rekindle_console::terminal::output::{Output, shown};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1::{self, AppAction};
 use rekindle_rpc::Client;
-use rekindle_statemachine::apps::provenance::PARENT_LABEL;
+use rekindle_statemachine::apps::provenance::{PARENT_LABEL, possible_parents};
 use serde::Serialize;
 use serde_json::json;
 
-use super::children::{Timelines, possible_parents};
+use super::children::Timelines;
 use super::{control_request, list};
 use crate::args::apps::SessionFilter;
 use crate::commands::apps::text;

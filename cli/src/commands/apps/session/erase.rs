@@ -1,5 +1,6 @@
 //! `rekindle session erase`
 
+mod candidates;
 mod family;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,7 +131,9 @@ async fn select(client: &Client, args: &EraseArgs, continued: &Receipt) -> Resul
     }
     let restored = args.from.as_deref().map(Receipt::read).transpose()?.unwrap_or_default();
     let is_root = |it: &v1::AppSession| ids.contains(&it.id) || restored.lists(it) || continued.lists(it);
-    let family = Family::of(client, is_root, &ids, &args.label).await?;
+    let wanted = ids.iter().map(String::as_str).chain(restored.ids()).chain(continued.ids());
+    let candidates = candidates::oldest_first(client, wanted.map(str::to_owned).collect()).await?;
+    let family = Family::of(client, &candidates, is_root, &ids, &args.label).await?;
     for id in &args.sessions {
         let is_named =
             |its: &str| its.strip_prefix(id.as_str()).is_some_and(|it| it.is_empty() || it.starts_with([':', '@']));
@@ -208,6 +211,14 @@ impl Receipt {
                 _ => Err(error),
             })
             .with_context(|| format!("cannot write {}", file.display()))
+    }
+
+    /// The ids that a session may have if the receipt [lists](Receipt::lists) it.
+    fn ids(&self) -> impl Iterator<Item = &str> {
+        self.sessions.iter().map(|it| it.session.as_str()).flat_map(|id| {
+            let earlier = id.match_indices('@').map(move |(end, _)| &id[..end]);
+            earlier.chain([id])
+        })
     }
 
     /// A backup may have a session from before it became `ID@GENERATION`.

@@ -10,13 +10,13 @@ use rekindle_proto::values::{MAX_NAMES_PER_MESSAGE, ToStore};
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::blobs::{Name, Reference, UsedStore, value_directory};
 use rekindle_statemachine::apps::command::AppCommand;
-use rekindle_statemachine::apps::history::{self, Page, SUMMARIES_END};
-use rekindle_statemachine::apps::summary::Summary;
+use rekindle_statemachine::apps::history::{self, Page};
 use rekindle_statemachine::ids::{Generation, StoreId};
 
 use super::commit;
 use crate::raft::history::HistoryStore;
 use crate::runtime::threads::run_blocking;
+use crate::services::apps::sessions::search;
 use crate::services::apps::{stores, values};
 use crate::services::cluster::history::unreadable;
 use crate::services::cluster::{ClusterService, stopping};
@@ -41,12 +41,11 @@ pub(super) fn references(store: &HistoryStore, session: Generation) -> io::Resul
     Ok((found, is_complete))
 }
 
-/// The [`Summary::erased_blobs`] of all tombstones.
-pub(super) fn of_tombstones(store: &HistoryStore) -> io::Result<BTreeSet<String>> {
+/// The `erased_blobs` of all tombstones.
+pub(super) fn of_tombstones(cluster: &ClusterService) -> io::Result<BTreeSet<String>> {
+    let apps = cluster.replica.state().apps().clone();
     let mut paths = BTreeSet::new();
-    for_each_record(store, (history::summary_key(Generation(u64::MAX)), SUMMARIES_END.to_vec()), |_, value| {
-        paths.extend(history::decode::<Summary>(value).into_iter().flat_map(|summary| summary.erased_blobs));
-    })?;
+    search::for_each_tombstone(&apps, cluster.consensus.history(), |summary| paths.extend(summary.erased_blobs))?;
     Ok(paths)
 }
 

@@ -62,7 +62,7 @@ async fn check_directories(cluster: &ClusterService) -> Result<(), RequestError>
     if has_own {
         return Ok(());
     }
-    let paths = run_blocking(|| blobs::of_tombstones(cluster.consensus.history())).map_err(unreadable)?;
+    let paths = run_blocking(|| blobs::of_tombstones(cluster)).map_err(unreadable)?;
     let directories: BTreeSet<_> = paths.iter().filter_map(|path| path.split('/').next()).map(str::to_owned).collect();
     let directories = Vec::from_iter(directories);
     if directories.is_empty() || is_connected(cluster, &directories).await? {

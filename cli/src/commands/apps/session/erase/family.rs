@@ -11,14 +11,11 @@ use anyhow::Result;
 use rekindle_proto::v1::found_session::Kind;
 use rekindle_proto::v1::{AppAncestor, AppSession};
 use rekindle_rpc::{Client, ClientError};
-use rekindle_statemachine::apps::provenance::{ORIGINAL_LABEL, PARENT_LABEL};
+use rekindle_statemachine::apps::provenance::{ORIGINAL_LABEL, PARENT_LABEL, possible_parents, unnumbered};
 
-use crate::args::apps::SessionFilter;
-use crate::commands::apps::session::children::{Timelines, possible_parents, unnumbered};
-use crate::commands::apps::session::list;
+use crate::commands::apps::session::children::Timelines;
 
 const SOURCE_LABELS: [&str; 2] = [PARENT_LABEL, ORIGINAL_LABEL];
-const PAGE_SIZE: u32 = 1_000;
 
 /// The times at which an id meant one session, and that session's level if it is erased.
 type Run = (RangeInclusive<u64>, Option<usize>);
@@ -42,8 +39,10 @@ pub(super) struct Family {
 
 impl Family {
     /// Includes the roots, the earlier runs of `ids` unless they have another value for one of `labels`, and the descendants of all.
+    /// The `candidates` are sorted, oldest first.
     pub(super) async fn of(
         client: &Client,
+        candidates: &[AppSession],
         is_root: impl Fn(&AppSession) -> bool,
         ids: &BTreeSet<String>,
         labels: &[(String, String)],
@@ -52,14 +51,12 @@ impl Family {
         let named: BTreeSet<&str> = ids.iter().filter(|_| labels.is_empty()).map(String::as_str).collect();
         let runs = named.iter().map(|id| ((*id).to_owned(), vec![(0..=u64::MAX, Some(0))])).collect();
         let mut family = Family { runs, ..Family::default() };
-        let is_related =
-            |it: &AppSession| source(it).is_some() || unnumbered(it).is_some() || it.labels.contains_key(PARENT_LABEL);
-        let sessions = oldest_first(client, |it| is_root(it) || is_related(it)).await?;
-        for session in &sessions {
+        for session in candidates {
             let (id, started) = (&session.id, session.started_ms);
-            let inherited = family.level_of_ancestors(client, session, &named, &sessions).await?.map(|level| level + 1);
+            let inherited =
+                family.level_of_ancestors(client, session, &named, candidates).await?.map(|level| level + 1);
             let mut level = inherited.or(is_root(session).then_some(0));
-            if let Some((former, generation)) = unnumbered(session)
+            if let Some((former, generation)) = unnumbered(id)
                 && (level.is_some() || ids.contains(former))
                 && client.find_session(id, false).await?.generation == generation
             {
@@ -83,7 +80,7 @@ impl Family {
             family.unproven.remove(id);
             family.left.remove(id);
             if let Some(source) = source(session).filter(|_| inherited.is_none()) {
-                let holder = holder(&sessions, source, started);
+                let holder = holder(candidates, source, started);
                 if existed(client, holder, started).await? {
                     family.copies.insert(holder.to_owned(), format!("the input and other values of {id}"));
                 }
@@ -238,7 +235,8 @@ fn has_id_of_child(session: &AppSession) -> bool {
 /// The present id of the session that had the id `source` at that time.
 fn holder<'a>(all: &'a [AppSession], source: &'a str, at_ms: u64) -> &'a str {
     let was_source = |it: &&AppSession| {
-        unnumbered(it).is_some_and(|(former, _)| former == source) && (it.started_ms..=it.finished_ms).contains(&at_ms)
+        unnumbered(&it.id).is_some_and(|(former, _)| former == source)
+            && (it.started_ms..=it.finished_ms).contains(&at_ms)
     };
     all.iter().find(was_source).map_or(source, |it| it.id.as_str())
 }
@@ -249,21 +247,4 @@ async fn existed(client: &Client, id: &str, at_ms: u64) -> Result<bool> {
         Err(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION" => Ok(false),
         found => Ok(matches!(found?.kind, Some(Kind::App(session)) if session.started_ms <= at_ms)),
     }
-}
-
-async fn oldest_first(client: &Client, is_wanted: impl Fn(&AppSession) -> bool) -> Result<Vec<AppSession>> {
-    let (mut all, mut since) = (Vec::<AppSession>::new(), None);
-    // A session may start a child and finish during the first pass, so a second one lists those that have started meanwhile.
-    for _ in 0..2 {
-        all.retain(|it| Some(it.started_ms) < since);
-        let (mut filter, first) = (SessionFilter { since, ..SessionFilter::default() }, all.len());
-        while filter.page_token.as_deref() != Some("") {
-            let page = list::matches(client, &filter, &[], PAGE_SIZE).await?.apps;
-            since = since.max(page.sessions.first().map(|it| it.started_ms));
-            all.extend(page.sessions.into_iter().filter(&is_wanted));
-            filter.page_token = Some(page.next_page_token);
-        }
-        all[first..].reverse();
-    }
-    Ok(all)
 }
