@@ -23,13 +23,14 @@ static CONFIGURE: extern "C" fn() = {
 };
 
 /// By default, mimalloc reserves 1 GiB at once and never unmaps it, and glibc 64 MiB of addresses for each thread. Under a limit, that
-/// leaves nothing for stacks and large buffers.
+/// leaves nothing for stacks and large buffers. A large buffer gets its own mapping, because a new arena for it would count for ever.
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "`mallopt` has no safe wrapper")]
 fn reserve_sparingly() {
     const ARENA_KIB: libc::c_long = 64 << 10;
+    const MAX_ARENA_OBJECT_KIB: libc::c_long = 8 << 10;
     mimalloc::option_set(mimalloc::sys::mi_option_arena_reserve, ARENA_KIB);
-    mimalloc::option_set(mimalloc::sys::mi_option_arena_max_object_size, ARENA_KIB);
+    mimalloc::option_set(mimalloc::sys::mi_option_arena_max_object_size, MAX_ARENA_OBJECT_KIB);
     #[cfg(target_env = "gnu")]
     if rustix::process::getrlimit(rustix::process::Resource::As).current.is_some() {
         // SAFETY: `mallopt` only stores the number, and no other thread exists yet.

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use rekindle_proto::status::HISTORY_FULL;
 use rekindle_proto::v1::{self, AppAction};
 use rekindle_rpc::{Client, ClientError};
 use tokio::time::{sleep, timeout};
@@ -13,7 +14,6 @@ use tokio::time::{sleep, timeout};
 use super::process::done;
 use super::site::{Cluster, Member};
 use crate::load::apps::revisions::{Input, Revision, Workers};
-use crate::load::is_shortage;
 use crate::run::FaultOutcome;
 use crate::schedule::SeededRng;
 
@@ -111,10 +111,11 @@ impl Fillers<'_> {
         self.client.start_app_session(request).await.map(drop)
     }
 
-    /// Returns the reason if the cluster lacks the capacity for the session.
+    /// Returns the reason if the cluster's disks lack the capacity for the session. A shortage of memory must end by itself, because the
+    /// earlier sessions are offloaded.
     async fn start_unless_refused(&self, number: usize) -> Result<Option<String>> {
         let start = async || match self.start(number).await {
-            Err(ClientError::Refused { reason, .. }) if is_shortage(&reason) => Ok(Some(reason)),
+            Err(ClientError::Refused { reason, .. }) if reason == HISTORY_FULL => Ok(Some(reason)),
             started => started.map(|()| None),
         };
         retry("a start", start).await

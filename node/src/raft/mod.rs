@@ -6,6 +6,7 @@
 //! * [`heartbeat`], [`election_timer`]: when the leader sends heartbeats, and when followers campaign.
 //! * [`types`], [`log_command`], [`runtime`]: openraft's parameters; [`encoding`]: the bytes of its values.
 
+mod append_window;
 pub(crate) mod consensus;
 mod disk_watchdog;
 mod election_timer;

@@ -19,6 +19,7 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::append_window::AppendWindow;
 use super::election_timer::LeaderActivity;
 use super::encoding::{Encoded, decode, encode};
 use super::history::HistoryStore;
@@ -101,7 +102,9 @@ impl raft_server::Raft for RaftService {
         request: Request<Streaming<RaftMessage>>,
     ) -> Result<Response<Self::AppendEntriesStream>, Status> {
         let refusal = Arc::new(OnceLock::new());
+        let window = AppendWindow::default();
         let input = Appends {
+            window: window.clone(),
             stream: request.into_inner(),
             leader_activity: self.reachability.leader.clone(),
             validator: Arc::clone(&self.validator),
@@ -109,7 +112,7 @@ impl raft_server::Raft for RaftService {
             refusal: Arc::clone(&refusal),
         };
         let input = while_disk_has_space(input.requests(), self.space.clone(), Arc::clone(&refusal));
-        let answers = self.raft.stream_append(input);
+        let answers = self.raft.stream_append(input).inspect(move |_| window.release());
         let answers = answers.map(|answer| match answer {
             Ok(answer) => Ok(message(&answer)),
             Err(fatal) => Err(stopping(&fatal)),
@@ -203,6 +206,7 @@ impl RaftService {
 /// A stream of appends.
 struct Appends {
     stream: Streaming<RaftMessage>,
+    window: AppendWindow,
     leader_activity: LeaderActivity,
     validator: Arc<MessageValidator>,
     log_throttle: LogThrottle,
@@ -216,6 +220,7 @@ impl Appends {
         stream::unfold(self, |mut appends| async {
             let message =
                 appends.stream.message().await.inspect_err(|_| appends.leader_activity.note_break()).ok()??;
+            appends.window.admit(message.payload.len()).await;
             let validated = decode_and_validate(Arc::clone(&appends.validator), message).await;
             match log_rejection(&appends.log_throttle, "stream of entries", validated) {
                 Ok(request) => {

@@ -56,10 +56,15 @@ fn resident_mib() -> u64 {
     rekindle_os::extensions::resident_bytes().unwrap_or(0) >> 20
 }
 
-/// Passes on the memory that this process may use. An operator can change that while it runs.
+/// The memory that this process may use.
+pub(crate) fn limit_bytes() -> u64 {
+    rekindle_os::extensions::memory_limit().unwrap_or(u64::MAX)
+}
+
+/// Passes on the limit, which an operator can change while the process runs.
 pub(crate) async fn follow_limit(note: impl Fn(u64)) {
     loop {
-        note(rekindle_os::extensions::memory_limit().unwrap_or(u64::MAX));
+        note(limit_bytes());
         tick(CHECK_INTERVAL).await;
     }
 }

@@ -10,8 +10,11 @@ use rekindle_statemachine::apps::limits::LIVE_BYTES;
 const IN_STATE_BYTES: u64 = 16 << 30;
 /// The log and a compaction may each need another copy of what the sessions store, up to this total.
 const MAX_MARGIN_BYTES: u64 = 3 << 30;
-/// Unfinished sessions may take this fraction of the memory limit. A snapshot retains the old copy of each one that changes meanwhile.
-const MEMORY_DIVISOR: u64 = 2;
+/// The memory for caches, write buffers, stacks and the allocator's slack. It takes at most three quarters of a small limit.
+const RESERVED_MEMORY_BYTES: u64 = 512 << 20;
+/// Unfinished sessions may take this fraction of the rest. They are resident at up to twice their estimate, and a follower that installs a
+/// snapshot holds two states.
+const MEMORY_DIVISOR: u64 = 4;
 /// Sessions that were loaded to run may take this fraction of the limit for all unfinished ones.
 const WAKE_DIVISOR: u64 = 6;
 
@@ -92,7 +95,9 @@ impl Capacity {
 
     /// The limit of the unfinished sessions' estimated memory.
     pub(crate) fn unfinished_limit_bytes(&self) -> u64 {
-        (self.memory_bytes.load(Ordering::Relaxed) / MEMORY_DIVISOR).min(LIVE_BYTES)
+        let memory = self.memory_bytes.load(Ordering::Relaxed);
+        let reserved = RESERVED_MEMORY_BYTES.min(memory / 4 * 3);
+        ((memory - reserved) / MEMORY_DIVISOR).min(LIVE_BYTES)
     }
 
     /// The limit of the large sessions that were loaded from disk and still run.
@@ -161,7 +166,9 @@ mod tests {
     fn the_limits_of_memory_follow_that_of_the_process() {
         let capacity = Capacity::new(None, 0, 0);
         assert_eq!((capacity.unfinished_limit_bytes(), capacity.wake_budget_bytes()), (3 * GIB, 512 * MIB));
-        capacity.set_memory_bytes(600 * MIB);
+        capacity.set_memory_bytes(512 * MIB);
+        assert_eq!(capacity.unfinished_limit_bytes(), 32 * MIB);
+        capacity.set_memory_bytes((512 + 1_200) * MIB);
         assert_eq!(capacity.wake_budget_bytes(), 50 * MIB);
         assert_eq!(capacity.shortage_at(0, GIB, 299 * MIB), None);
         assert_eq!(

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -16,13 +16,14 @@ use rekindle_files::{ignore_missing, open_despite_torn_log};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
     CompactOptions, DB, DBCompressionType, DBRecoveryMode, ErrorKind, IngestExternalFileOptions, IteratorMode,
-    LogLevel, Options, ReadOptions, Snapshot, SstFileWriter, WriteBatch, WriteOptions,
+    LogLevel, Options, ReadOptions, Snapshot, SstFileWriter, WriteBatch, WriteBufferManager, WriteOptions,
 };
 
 use super::free_space::Limits;
 use super::sync_mark::Mark;
 use super::writer::size;
 use super::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
+use crate::runtime::memory;
 
 /// The number of `RocksDB` info log files that are kept.
 const INFO_LOGS: usize = 4;
@@ -44,6 +45,25 @@ const HISTORY_BLOCK_BYTES: usize = 16 << 10;
 const FILTER_BITS_PER_KEY: f64 = 10.0;
 /// At least what a write batch adds to a key and its value.
 const OP_OVERHEAD_BYTES: usize = 24;
+/// The write buffers are flushed early once they take this fraction of the process's memory limit.
+const WRITE_BUFFERS_DIVISOR: usize = 16;
+/// Opening uses one thread for this much of the memory limit, because each has a stack of 8 MiB. The default is always 16.
+const MEMORY_PER_OPENING_THREAD: u64 = 512 << 20;
+const MAX_OPENING_THREADS: i32 = 16;
+
+/// Like the memory limit, it belongs to the process, and so outlasts a renewal of the database.
+static WRITE_BUFFERS: LazyLock<WriteBufferManager> =
+    LazyLock::new(|| WriteBufferManager::new_write_buffer_manager(write_buffers_bytes(memory::limit_bytes()), false));
+
+/// Fits the write buffers to a changed memory limit.
+pub(crate) fn set_memory_bytes(bytes: u64) {
+    WRITE_BUFFERS.set_buffer_size(write_buffers_bytes(bytes));
+}
+
+/// `RocksDB` multiplies the result, so it must stay well below the type's maximum.
+fn write_buffers_bytes(memory_bytes: u64) -> usize {
+    usize::try_from(memory_bytes).unwrap_or(usize::MAX) / WRITE_BUFFERS_DIVISOR
+}
 
 /// Why a database could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -126,6 +146,9 @@ impl RocksDisk {
         options.set_keep_log_file_num(INFO_LOGS);
         options.set_max_log_file_size(INFO_LOG_SIZE);
         options.set_max_manifest_file_size(MANIFEST_BYTES);
+        options.set_write_buffer_manager(&WRITE_BUFFERS);
+        let threads = i32::try_from(memory::limit_bytes() / MEMORY_PER_OPENING_THREAD).unwrap_or(i32::MAX);
+        options.set_max_file_opening_threads(threads.clamp(1, MAX_OPENING_THREADS));
         let cache = Cache::new_lru_cache(CACHE_BYTES);
         let family = |table: Table| {
             let mut options = family_options(table, limits, &cache, is_compressed(folder, table));
