@@ -16,6 +16,8 @@ pub enum Mutant {
     ClockNeverSet,
     /// A leader sets that clock from its own wall clock alone.
     OwnClockTrusted,
+    /// An agent's stream stays open when another one takes its place. The simulation has no such streams, so a test of the node injects this.
+    ReplacedStreamStaysOpen,
 }
 
 impl Mutant {

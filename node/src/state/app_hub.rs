@@ -23,6 +23,7 @@ use super::app_trials::Trials;
 use super::app_workers::{Connections, Rollouts, Worker};
 use super::history_buffer::HistoryBuffer;
 use crate::runtime::lock;
+use crate::runtime::mutants::Mutant;
 
 #[derive(Default)]
 pub(crate) struct AppHub {
@@ -218,7 +219,9 @@ impl AppHub {
     /// agent has abandoned was delayed.
     pub(crate) fn attach(&self, host: Host) -> Arc<Mailbox> {
         let mailbox = Arc::<Mailbox>::default();
-        if let Some(earlier) = lock(&self.hosts).insert(host, Arc::clone(&mailbox)) {
+        if let Some(earlier) = lock(&self.hosts).insert(host, Arc::clone(&mailbox))
+            && !Mutant::ReplacedStreamStaysOpen.is_injected()
+        {
             earlier.replaced.notify_one();
         }
         mailbox
