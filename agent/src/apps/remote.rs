@@ -190,5 +190,5 @@ pub(super) fn chunks<H: Serialize>(frames: Vec<Frame<H>>) -> Vec<Bytes> {
 /// Appends a chunk to the buffer, and returns the frames that are then complete.
 pub(super) fn assemble<H: DeserializeOwned>(buffer: &mut BytesMut, chunk: &[u8]) -> Result<Vec<Frame<H>>, String> {
     buffer.extend_from_slice(chunk);
-    std::iter::from_fn(|| Frame::read(buffer).transpose()).collect()
+    std::iter::from_fn(|| Frame::read_hosted(buffer).transpose()).collect()
 }

@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
                 }
             }
         }
-        Ok(Frame::read(&mut self.buffer)?
+        Ok(Frame::read_hosted(&mut self.buffer)?
             .map(|frame| Frame { body: self.shared.take().unwrap_or(frame.body), ..frame }))
     }
 

@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 use rekindle_files::{Links, blocking};
 use rekindle_keeper::lookup::SearchPath;
 use rekindle_keeper::messages::End;
-use rekindle_launch::json_lines::Spec;
+use rekindle_launch::json_lines::{DEADLINE_VARIABLE, Spec};
 use rekindle_processes::log::LogLines;
 use rekindle_statemachine::apps::limits::TEXT_BYTES;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
@@ -22,19 +22,21 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::adapter::{Adapter, MAX_FILE_BYTES, Output};
+use super::adapter::{Adapter, Output};
 use super::heartbeat::Heartbeat;
 use super::{ToAgent, send_frame};
 use crate::apps::{TAIL_LINES, describe_end, with_tail};
 
-/// The time between SIGTERM and SIGKILL when a session is cancelled and the role has no `grace`.
-const GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// How long a process may run without its standard output before its last event.
+const CLOSED_OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this long without output, a complete object counts as a line even without its line break.
 const LINE_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the pipes of a process that has exited are read: a daemon may have inherited them.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(1);
 /// While this many bytes of the process's input are unread, its output is not read either.
 const MAX_UNREAD_BYTES: usize = 1 << 20;
+/// While this many are unread, it gets no notices.
+const MAX_NOTICE_BYTES: usize = 64 << 10;
 
 pub(super) async fn run(
     id: InstanceId,
@@ -43,7 +45,9 @@ pub(super) async fn run(
     agent: ToAgent,
 ) -> InstanceId {
     let file = std::env::temp_dir().join(format!("rekindle-checkpoint-{:032x}", rand::random::<u128>()));
-    let (mut adapter, mut process) = (Adapter::new(spec.clone(), file.clone()), None::<Process>);
+    let wanted_by_ms = std::env::var(DEADLINE_VARIABLE).ok().and_then(|text| text.parse().ok());
+    let mut adapter = Adapter::new(spec.clone(), file.clone(), wanted_by_ms);
+    let mut process = None::<Process>;
     let last = 'life: loop {
         let outputs = tokio::select! {
             frame = frames.recv() => match frame {
@@ -67,18 +71,33 @@ pub(super) async fn run(
                 }
                 Output::ReadFile(path) => {
                     let name = path.display().to_string();
-                    let content = blocking(move || rekindle_files::read(&path, MAX_FILE_BYTES, Links::Refused)).await;
+                    let limit = adapter.file_bytes();
+                    let content = blocking(move || rekindle_files::read(&path, limit, Links::Refused)).await;
                     outputs.extend(adapter.on_file(content.map_err(|error| format!("the file {name}: {error}"))));
                 }
                 Output::Line(line) => process.iter_mut().for_each(|process| process.unread.extend_from_slice(&line)),
+                Output::Notice(line) => {
+                    if let Some(process) = process.as_mut().filter(|it| it.unread.len() < MAX_NOTICE_BYTES) {
+                        process.unread.extend_from_slice(&line);
+                    }
+                }
+                Output::CloseInput => process.iter_mut().for_each(|process| process.is_input_complete = true),
                 Output::Frame(header, body) => drop(agent.send(Frame { instance: id, header, body }).await),
                 Output::End(last) => break 'life last,
+                Output::Stop(last) => {
+                    if let Some(process) = &mut process {
+                        for text in process.stop(Duration::from_millis(spec.grace_ms())).await {
+                            send_frame(&agent, id, FromWorker::Log { level: "info".to_owned(), text, undone: None })
+                                .await;
+                        }
+                    }
+                    break 'life last;
+                }
             }
         }
     };
     if let Some(process) = process {
-        let grace = spec.grace_ms.map_or(GRACE_PERIOD, Duration::from_millis);
-        process.end(matches!(last, FromWorker::Done { .. }).then_some(grace)).await;
+        process.kill().await;
     }
     // There may be no such file, or the worker has moved it.
     drop(std::fs::remove_file(file));
@@ -103,6 +122,8 @@ struct Process {
     stdout: Option<ChildStdout>,
     stderr: Option<ChildStderr>,
     unread: BytesMut,
+    /// Standard input is closed once `unread` is written.
+    is_input_complete: bool,
     lines: LineSplitter,
     /// When `lines` last got bytes.
     read_at: Instant,
@@ -137,6 +158,7 @@ impl Process {
             stderr: child.stderr.take(),
             child,
             unread: BytesMut::new(),
+            is_input_complete: false,
             lines: LineSplitter::new(usize::try_from(spec.line_bytes).unwrap_or(usize::MAX)),
             read_at: Instant::now(),
             log: LogLines::new(TEXT_BYTES),
@@ -156,6 +178,7 @@ impl Process {
             }
             return adapter.on_exit(self.outcome());
         }
+        self.stdin.take_if(|_| self.is_input_complete && self.unread.is_empty());
         if self.stdin.is_none() {
             self.unread.clear();
         }
@@ -163,6 +186,7 @@ impl Process {
         self.closes_at =
             (reads && self.status.is_some()).then(|| self.closes_at.unwrap_or(Instant::now() + PIPE_TIMEOUT));
         let closes_at = self.closes_at;
+        let is_mute = self.stdout.is_none() && self.status.is_none() && adapter.awaits_events();
         let (mut lines, mut logged) = (Vec::new(), Vec::new());
         let (stdin, unread) = (&mut self.stdin, &mut self.unread);
         let heartbeat = self.heartbeat.as_mut().filter(|_| adapter.can_act() && self.status.is_none());
@@ -194,8 +218,11 @@ impl Process {
             }
             Some(tick) = async { Some(heartbeat?.tick().await) } => {
                 if let Err(cause) = tick {
-                    return vec![Output::End(crashed(with_tail(cause, std::mem::take(&mut self.tail))))];
+                    return adapter.on_stall(with_tail(cause, std::mem::take(&mut self.tail)));
                 }
+            }
+            () = sleep_until(self.read_at + CLOSED_OUTPUT_TIMEOUT), if is_mute => {
+                return adapter.on_stall("closed its standard output before its last event (end of output)".to_owned());
             }
             // Nothing can happen until the agent replies.
             else => std::future::pending().await,
@@ -221,13 +248,42 @@ impl Process {
         Err(with_tail(describe_end(end), std::mem::take(&mut self.tail)))
     }
 
-    async fn end(mut self, grace: Option<Duration>) {
+    /// Asks the process to exit, and waits for that. Returns the last lines that it logs meanwhile.
+    async fn stop(&mut self, grace: Duration) -> VecDeque<String> {
+        self.tail.clear();
+        if self.status.is_none() {
+            drop(timeout(grace, self.terminate()).await);
+        }
+        std::mem::take(&mut self.tail)
+    }
+
+    async fn terminate(&mut self) {
+        let mut has_signalled = false;
+        loop {
+            let (stdin, unread) = (&mut self.stdin, &mut self.unread);
+            tokio::select! {
+                biased;
+                Some(written) = async { Some(stdin.as_mut().filter(|_| !unread.is_empty())?.write_buf(unread).await) } => {
+                    self.stdin.take_if(|_| written.is_err());
+                }
+                () = std::future::ready(()), if !has_signalled => {
+                    has_signalled = true;
+                    self.signal(Signal::SIGTERM);
+                }
+                Some(bytes) = read(&mut self.stderr) => {
+                    self.log.push(&bytes, |line| self.tail.push_back(line.to_owned()));
+                    self.tail.drain(..self.tail.len().saturating_sub(TAIL_LINES));
+                    self.stderr.take_if(|_| bytes.is_empty());
+                }
+                Some(bytes) = read(&mut self.stdout) => drop(self.stdout.take_if(|_| bytes.is_empty())),
+                _ = self.child.wait() => return,
+            }
+        }
+    }
+
+    async fn kill(mut self) {
         if self.status.is_some() {
             return;
-        }
-        if let Some(grace) = grace {
-            self.signal(Signal::SIGTERM);
-            drop(timeout(grace, self.child.wait()).await);
         }
         self.signal(Signal::SIGKILL);
         // The process may have left its process group.

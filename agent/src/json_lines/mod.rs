@@ -42,7 +42,7 @@ pub async fn serve(spec: Spec) -> io::Result<()> {
 async fn route(mut socket: OwnedReadHalf, spec: Spec, agent: ToAgent) -> io::Result<()> {
     let (mut buffer, mut instances, mut tasks) = (BytesMut::new(), HashMap::new(), JoinSet::new());
     loop {
-        let Some(frame) = Frame::<ToWorker>::read(&mut buffer).map_err(io::Error::other)? else {
+        let Some(frame) = Frame::<ToWorker>::read_hosted(&mut buffer).map_err(io::Error::other)? else {
             buffer.reserve(8 << 10);
             if socket.read_buf(&mut buffer).await? == 0 {
                 return Ok(());

@@ -1,13 +1,4 @@
-//! Sessions of deployment files.
+//! Sessions of deployment files. `clients/python/tests/app/deployment/test_json_lines.py` tests their keys and lines.
 
-mod blobs;
-mod durable;
-mod effects;
-mod external_roles;
-mod long_lines;
 mod many_workers;
 mod moves;
-mod python;
-pub(crate) mod snapshots;
-mod waits;
-mod worker_environment;

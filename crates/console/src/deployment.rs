@@ -1,44 +1,36 @@
-//! The deployment file: names a protocol, and how each of its roles is run. Its engine is frozen, and gets only fixes.
+//! The deployment file: names a protocol, and the program that plays each of its roles.
 //!
 //! Every key is listed in `docs/reference/deployment.md`; a test compares the two.
 
 pub mod as_app;
-mod families;
 mod values;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::num::{NonZeroU32, NonZeroU64};
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use rekindle_files::{has_extension, parse_path};
-use rekindle_proto::convert::request::{DEFAULT_BACKOFF, DEFAULT_LOST_AFTER_MS};
 use rekindle_protocol::image::Image;
 use rekindle_protocol::network::{declared_name, folded};
+use rekindle_protocol::program::{DeclaredFamily, DeclaredSize, Program};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_statemachine::agents::check_label;
-use rekindle_statemachine::ids::AgentId;
-use rekindle_statemachine::limits::LINE_BYTES;
-use rekindle_statemachine::spec::{
-    Backoff, LabelConstraint, Placement, ProcessLimits, ProcessSpec, RestartBudget, RoleSpec, Rules, STANDBY, Secret,
-    SessionSpec, Sizes, Strategy,
-};
+use rekindle_statemachine::apps::limits::CHECKPOINT_FILE_BYTES;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use toml::de::DeTable;
 
 pub use self::values::CheckpointEvery;
-use self::values::{bytes_text, duration_text, optional_duration_text, span_text};
-use crate::external_role;
+use self::values::{bytes_text, optional_duration_text, span_text};
+use crate::protocols;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// The lowest `max_line`, which still fits a worker's smallest messages.
-const MIN_LINE_BYTES: u64 = 1 << 10;
+const DEFAULT_LINE_BYTES: u64 = 4 << 20;
 
-/// Which engine runs a deployment file.
+/// Selects or declines the defaults of an SDK's app.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Engine {
@@ -52,9 +44,8 @@ pub(crate) enum Engine {
 pub struct DeploymentFile {
     /// Path of the protocol, relative to the file.
     pub protocol: PathBuf,
-    /// Runs it as an app of this name.
+    /// The app's name, if not the file's.
     pub(crate) app: Option<String>,
-    /// If unset, the engine is inferred from the other keys and the protocol.
     pub(crate) engine: Option<Engine>,
     /// The global protocol to use from the module.
     pub name: Option<String>,
@@ -64,35 +55,33 @@ pub struct DeploymentFile {
     #[serde(default)]
     pub retention: Retention,
     /// Which roles are restarted when one fails.
-    #[serde(default, alias = "recovery", with = "StrategyName")]
-    pub strategy: Strategy,
-    #[serde(default = "default_max_restarts")]
-    pub max_restarts: u32,
-    #[serde(default = "default_window", with = "duration_text")]
-    pub(crate) window: Duration,
+    #[serde(default, alias = "recovery")]
+    strategy: Strategy,
+    max_restarts: Option<u32>,
     /// Whether repeated failures roll back progressively more roles before the session pauses.
     #[serde(default)]
-    pub(crate) widen: bool,
-    #[serde(default)]
-    pub backoff: BackoffTable,
-    #[serde(default = "default_lost_after", with = "duration_text")]
-    pub(crate) lost_after: Duration,
+    widen: bool,
     #[serde(default)]
     pub checkpoint_every: CheckpointEvery,
-    /// The most checkpoints that a failure may undo for a role.
-    pub(crate) max_rollback: Option<NonZeroU32>,
-    /// The label across whose values the roles are spread. If unset, they are spread across hosts.
+    /// The label across whose values the roles are spread.
     pub spread: Option<String>,
     /// The maximum size of a worker's line, and thus of a message.
     #[serde(default = "default_max_line", with = "bytes_text")]
     pub(crate) max_line: u64,
-    /// The maximum size of a checkpoint in a blob store.
+    /// The maximum size of a checkpoint file.
     #[serde(default = "default_max_checkpoint", with = "bytes_text")]
     pub(crate) max_checkpoint: u64,
     /// Environment of every worker.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
     pub roles: BTreeMap<String, RoleTable>,
+    window: Ignored,
+    backoff: Ignored,
+    lost_after: Ignored,
+    max_rollback: Ignored,
+    /// The keys that the file sets.
+    #[serde(skip)]
+    written: toml::Table,
 }
 
 /// One `[roles.NAME]`.
@@ -135,12 +124,18 @@ pub struct RoleTable {
     /// The maximum number of processes and threads.
     #[serde(default)]
     pub processes: Option<NonZeroU64>,
-    /// Files whose content identifies the worker's version.
-    #[serde(default)]
-    pub version: Vec<String>,
-    /// Processes that are started in advance, for the role's next incarnations.
-    #[serde(default, deserialize_with = "values::standby")]
-    pub(crate) standby: u16,
+    version: Ignored,
+    standby: Ignored,
+}
+
+/// A key that is valid, but has no effect. None of them would change the outcome of a session.
+type Ignored = Option<toml::Value>;
+
+impl RoleTable {
+    /// Whether a person or a client plays the role.
+    fn is_external(&self) -> bool {
+        matches!(&self.command.0[..], [program, word] if program == "rekindle" && (word == "external" || word == "outside"))
+    }
 }
 
 /// A CPU limit in thousandths of a CPU; written as a number such as `0.5`.
@@ -175,42 +170,14 @@ impl From<MilliCpus> for f64 {
 pub enum PlaceTable {
     /// The role waits for a host with this label.
     Label(String),
-    /// The role prefers a host with this label and spare capacity, and runs elsewhere meanwhile.
+    /// Has no effect.
     Prefer(String),
 }
 
-impl From<&PlaceTable> for LabelConstraint {
-    fn from(place: &PlaceTable) -> Self {
-        match place {
-            PlaceTable::Label(label) => LabelConstraint { label: label.clone(), required: true },
-            PlaceTable::Prefer(label) => LabelConstraint { label: label.clone(), required: false },
-        }
-    }
-}
-
-/// The restart delays for a role that makes no progress.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct BackoffTable {
-    #[serde(with = "duration_text", alias = "first")]
-    pub initial: Duration,
-    #[serde(with = "duration_text", alias = "most")]
-    pub max: Duration,
-}
-
-impl Default for BackoffTable {
-    fn default() -> Self {
-        BackoffTable {
-            initial: Duration::from_millis(DEFAULT_BACKOFF.initial_ms),
-            max: Duration::from_millis(DEFAULT_BACKOFF.max_ms),
-        }
-    }
-}
-
-/// The spelling of [`Strategy`] in the file.
-#[derive(Deserialize, Serialize)]
-#[serde(remote = "Strategy", rename_all = "kebab-case")]
-enum StrategyName {
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Strategy {
+    #[default]
     Protocol,
     OneForOne,
     RestForOne,
@@ -247,24 +214,12 @@ fn default_grace() -> Duration {
     Duration::from_secs(1)
 }
 
-fn default_lost_after() -> Duration {
-    Duration::from_millis(DEFAULT_LOST_AFTER_MS)
-}
-
-fn default_max_restarts() -> u32 {
-    20
-}
-
 fn default_max_line() -> u64 {
-    Sizes::default().line_bytes
+    DEFAULT_LINE_BYTES
 }
 
 fn default_max_checkpoint() -> u64 {
-    Sizes::default().checkpoint_bytes
-}
-
-fn default_window() -> Duration {
-    Duration::from_mins(5)
+    CHECKPOINT_FILE_BYTES as u64
 }
 
 /// A program alone, or a program with its arguments.
@@ -352,18 +307,8 @@ impl DeploymentFile {
         }
         let text = rekindle_files::read_document(path, MAX_FILE_BYTES)
             .with_context(|| format!("cannot read the deployment file {}", path.display()))?;
-        let file = Self::parse(&text)
-            .and_then(Self::with_one_engine)
-            .and_then(|file| file.expanded(path.parent().unwrap_or(Path::new(""))));
+        let file = Self::parse(&text).and_then(|file| file.expanded(path.parent().unwrap_or(Path::new(""))));
         file.with_context(|| format!("{} is not a valid deployment file", path.display()))
-    }
-
-    fn with_one_engine(self) -> Result<Self> {
-        let asks_for_app = self.app.is_some() || matches!(self.checkpoint_every, CheckpointEvery::Interval(_));
-        if asks_for_app && self.engine == Some(Engine::Deployment) {
-            bail!("`app`, and a duration for `checkpoint_every`, need `engine = \"app\"`");
-        }
-        Ok(self)
     }
 
     fn parse(text: &str) -> Result<Self> {
@@ -374,7 +319,8 @@ impl DeploymentFile {
         }
         let parsed = DeTable::parse(text).and_then(|mut table| {
             values::quote_scalars(table.get_mut(), text);
-            Self::deserialize(toml::de::Deserializer::from(table))
+            let file = Self::deserialize(toml::de::Deserializer::from(table.clone()))?;
+            Ok(DeploymentFile { written: toml::Table::deserialize(toml::de::Deserializer::from(table))?, ..file })
         });
         parsed.map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
@@ -382,7 +328,7 @@ impl DeploymentFile {
             let key = error.message().strip_prefix("unknown field `").and_then(|rest| rest.split('`').next());
             match key {
                 Some(key @ ("replicas" | "restart_every" | "restart_above" | "relies_on")) => anyhow!(
-                    "{message}\nhint: only apps support `{key}`: write `@app.role({key}=…)`, see docs/guides/roles/replication.md"
+                    "{message}\nhint: only the SDKs support `{key}`: write `@app.role({key}=…)`, see docs/guides/roles/replication.md"
                 ),
                 Some(key) if is_key_of_the_file(key) => {
                     anyhow!("{message}\nhint: `{key}` is a key of the whole file: put it above the first `[…]`")
@@ -408,87 +354,65 @@ impl DeploymentFile {
                 SecretTable::File(file) => Some(("secrets", file)),
                 SecretTable::Env(_) => None,
             });
-            for (key, text) in program.chain(secrets).chain(role.version.iter_mut().map(|file| ("version", file))) {
+            for (key, text) in program.chain(secrets) {
                 *text = expand(&format!("roles.{name}.{key}"), Path::new(text))?.to_string_lossy().into_owned();
             }
         }
         Ok(self)
     }
 
-    /// The spec of a session of `image`: roles in the order of the protocol, all of them and no others.
-    pub fn spec(&self, image: &Image, folder: &Path) -> Result<SessionSpec> {
-        self.check_roles(&image.name, &image.roles)?;
-        for (name, role) in &self.roles {
-            role.command.check(folder).with_context(|| format!("[roles.{name}]"))?;
-        }
-        let sizes = families::size_variables(image);
-        let roles = image.roles.iter().filter_map(|name| {
-            let mut spec = self.role_spec(self.table(name)?);
-            spec.environment.extend(sizes.clone().into_iter().chain(families::index_variable(name)));
-            Some(spec)
-        });
-        Ok(SessionSpec {
-            retention: self.retention,
-            roles: roles.collect(),
-            budget: RestartBudget {
-                max_restarts: self.max_restarts,
-                window_ms: milliseconds(self.window),
-                widen: self.widen,
-                backoff: Some(Backoff {
-                    initial_ms: milliseconds(self.backoff.initial),
-                    max_ms: milliseconds(self.backoff.max),
-                }),
-            },
-            folder: folder.to_str().context("the path of the deployment file is not UTF-8")?.to_owned(),
-            checkpoint_every: self.checkpoint_every.borders(),
-            lost_after_ms: milliseconds(self.lost_after),
-            sizes: self.sizes()?,
-            rules: Rules::Current,
-            strategy: self.strategy,
-            placement: self.placement(image)?,
-            max_rollback: self.max_rollback,
-        })
+    /// Reads the protocol that the file names. `sizes` override the `count` of families.
+    pub fn program(&self, directory: &Path, sizes: &BTreeMap<String, u16>) -> Result<Program> {
+        let include: Vec<_> = self.include.iter().map(|path| directory.join(path)).collect();
+        let program = protocols::read(&directory.join(&self.protocol), &include)?.map_err(protocols::invalid)?;
+        let sizes = self.family_sizes(&program.families(self.name.as_deref()), sizes);
+        Ok(program.with_sizes(sizes))
     }
 
-    fn placement(&self, image: &Image) -> Result<Placement> {
-        let mut labels = BTreeMap::new();
-        for (id, name) in image.role_ids().zip(&image.roles) {
-            let Some((role, place)) = self.table(name).and_then(|role| Some((role, role.place.as_ref()?))) else {
-                continue;
-            };
-            let name = declared_name(name);
-            if role.agent.is_some() {
-                bail!(
-                    "[roles.{name}]: `agent` pins the role to one host, and `place` selects hosts by label: keep \
-                     one of them"
-                );
-            }
-            let wanted = LabelConstraint::from(place);
-            check_label(&wanted.label).with_context(|| format!("[roles.{name}]: `place` is not a valid label"))?;
-            labels.insert(id, wanted);
-        }
-        Ok(Placement { spread: self.spread.clone().filter(|name| name != "host"), labels })
-    }
-
-    fn sizes(&self) -> Result<Sizes> {
-        if !(MIN_LINE_BYTES..=LINE_BYTES as u64).contains(&self.max_line) {
-            bail!("`max_line` is at least 1KiB and at most 64MiB\nhint: larger states can be saved as files");
-        }
-        Ok(Sizes { line_bytes: self.max_line, checkpoint_bytes: self.max_checkpoint })
+    /// The `count` of each family, unless `overrides` has a size for it or for a family that shares its size parameter.
+    fn family_sizes(&self, families: &[DeclaredFamily], overrides: &BTreeMap<String, u16>) -> BTreeMap<String, u16> {
+        let parameter = |name: &str| match families.iter().find(|family| family.name == name) {
+            Some(DeclaredFamily { size: DeclaredSize::Parameter(parameter), .. }) => parameter.clone(),
+            _ => name.to_owned(),
+        };
+        let kept = self.roles.iter().filter(|(name, _)| overrides.keys().all(|key| parameter(key) != parameter(name)));
+        kept.filter_map(|(name, role)| Some((name.clone(), role.count?))).chain(overrides.clone()).collect()
     }
 
     /// The mode of each role, and whether it is fresh at borders, in the order of the protocol.
     pub fn policy(&self, image: &Image) -> Result<Vec<(Mode, bool)>> {
         self.check_roles(&image.name, &image.roles)?;
-        let roles = image.roles.iter().filter_map(|name| self.table(name));
-        let policy = |role: &RoleTable| {
-            if external_role::is_external(&role.command.0) {
-                external_role::POLICY
+        let roles = image.roles.iter().filter_map(|name| self.roles.get_key_value(declared_name(name)));
+        let policy = |(name, role): (&String, &RoleTable)| {
+            if role.is_external() {
+                (Mode::Replay, true)
             } else {
-                (role.mode, role.fresh_at_borders)
+                (self.mode(name, role, self.has_app_defaults(false)), role.fresh_at_borders)
             }
         };
         Ok(roles.map(policy).collect())
+    }
+
+    /// Whether the file has the defaults of an SDK's app: its roles replay, and checkpoint when the agent asks. `lacks_machines` is set
+    /// if its protocol has no plain state machines.
+    fn has_app_defaults(&self, lacks_machines: bool) -> bool {
+        let is_timed = matches!(self.checkpoint_every, CheckpointEvery::Interval(_));
+        self.engine.map_or(lacks_machines || is_timed || self.app.is_some(), |engine| engine == Engine::App)
+    }
+
+    fn mode(&self, name: &str, role: &RoleTable, has_app_defaults: bool) -> Mode {
+        match role.mode {
+            Mode::Restart if !has_app_defaults => Mode::Restart,
+            // With an app's defaults, a role that saves checkpoints resumes at them in any mode.
+            Mode::Restart if self.sets(name, "mode") || self.sets(name, "recovery") => Mode::Checkpoint,
+            Mode::Restart => Mode::Replay,
+            mode => mode,
+        }
+    }
+
+    /// Whether a role's table has a key.
+    fn sets(&self, role: &str, key: &str) -> bool {
+        self.written.get("roles").and_then(|roles| roles.get(role)?.get(key)).is_some()
     }
 
     fn check_roles(&self, protocol: &str, roles: &[String]) -> Result<()> {
@@ -505,46 +429,6 @@ impl DeploymentFile {
         }
         Ok(())
     }
-
-    fn role_spec(&self, role: &RoleTable) -> RoleSpec {
-        let mut environment = self.env.clone();
-        environment.extend(role.env.clone());
-        environment.extend((role.standby > 0).then(|| (STANDBY.to_owned(), role.standby.to_string())));
-        RoleSpec {
-            mode: role.mode,
-            command: role.command.0.clone(),
-            environment,
-            agent: role.agent.clone().map(AgentId),
-            stall_timeout_ms: role.stall_timeout.map(milliseconds),
-            fresh_at_borders: role.fresh_at_borders,
-            process: ProcessSpec {
-                grace_ms: milliseconds(role.grace),
-                must_exit_with_0: role.exit_status == ExitStatus::MustBe0,
-                alive_by_log: role.alive_by_log,
-                secrets: role.secrets.iter().map(|(name, secret)| (name.clone(), secret.into())).collect(),
-                limits: ProcessLimits {
-                    memory_bytes: role.memory,
-                    open_files: role.open_files,
-                    cpu_thousandths: role.cpu.map(|MilliCpus(thousandths)| thousandths),
-                    processes: role.processes.map(NonZeroU64::get),
-                },
-                version: role.version.clone(),
-            },
-        }
-    }
-}
-
-impl From<&SecretTable> for Secret {
-    fn from(secret: &SecretTable) -> Self {
-        match secret {
-            SecretTable::File(file) => Secret::File(file.clone()),
-            SecretTable::Env(variable) => Secret::Variable(variable.clone()),
-        }
-    }
-}
-
-fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

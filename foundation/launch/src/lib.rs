@@ -3,13 +3,11 @@
 //! * [`python`], [`cache`]: interpreters, dependencies and unpacked code of apps.
 //! * [`dotenv`]: `.env` files.
 //! * [`json_lines`]: the argument of the JSON-lines adapter.
-//! * [`signals`]: how the worker of an external role queries its agent.
 
 pub mod cache;
 pub mod dotenv;
 pub mod json_lines;
 pub mod python;
-pub mod signals;
 
 /// A file of a bundle that names the directory in which workers run, if that is not the bundle's root.
 pub const WORKING_DIRECTORY_FILE: &str = ".rekindle/working-directory";

@@ -1,6 +1,6 @@
 //! Decides a recovery: computes the recovery line, the latest positions at which no role has received a message that its sender will not
 //! send again, and rolls the affected roles back to it. This happens when a nondeterministic role crashes, when a replay differs from its
-//! journal, and when an operator rewinds or repairs a session.
+//! journal, when an app's settings [widen](super::widening) a recovery, and when an operator rewinds or repairs a session.
 //!
 //! The line is computed and applied at once, so no role consumes an orphan in the meantime, and unaffected roles never stop. Its record is
 //! ordered with the events, so a later agent finds the journals either before the cut or after it.
@@ -22,7 +22,7 @@ use rekindle_wire::frames::{Restart, RestartKind};
 use super::checkpoints::stable_line;
 use super::effects::{losses, reordering};
 use super::role::Setback;
-use super::{Lifecycle, NEVER, Role, Slot, Stores, branches};
+use super::{Lifecycle, NEVER, Role, Slot, Stores, branches, widening};
 use crate::channels::Channels;
 use crate::interactions::CallLog;
 use crate::journal::Env;
@@ -42,11 +42,20 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
     if stores.calls.state.request.is_some() && !stores.calls.awaits_release() {
         rewind(slots, env, stores);
     }
+    let mut widened = Vec::new();
     for at in 0..slots.len() {
         match slots[at].role.as_mut().and_then(|role| role.setback.take()) {
             Some(Setback::Diverged(position, cause)) => diverge(slots, env, stores, at, (position, cause)),
             Some(Setback::StaysDown) => stay_down(slots, env, stores, at),
+            Some(Setback::Widens(scope, cause)) => widened.push((scope, slots[at].track.role, cause)),
             None => {}
+        }
+    }
+    if let Some((scope, _, cause)) = widened.iter().max() {
+        let failed: Vec<RoleId> = widened.iter().map(|(_, role, _)| *role).collect();
+        let bounds = widening::restart(slots, env, stores, (*scope, &failed), cause);
+        if !bounds.is_empty() {
+            drop(roll_back(slots, env, stores, &bounds, (Origin::Failure, cause.clone()), (None, Some(failed))));
         }
     }
     let lost = if stores.checkpointer.has_stable_line { take_lost(slots, &stores.calls) } else { Vec::new() };
@@ -54,7 +63,7 @@ pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
         let restart = slots[first.role.index()].role.as_ref().and_then(|role| role.restart.as_ref());
         let cause = restart.map_or("the session has left its agent", |restart| &restart.cause).to_owned();
         // Only a rewind or a divergence can require an unreachable line, so this cannot fail.
-        drop(roll_back(slots, env, stores, &lost, (Origin::Failure, cause), None));
+        drop(roll_back(slots, env, stores, &lost, (Origin::Failure, cause), (None, None)));
     }
 }
 
@@ -83,7 +92,7 @@ fn rewind(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
     let outcome = bounds.and_then(|mut bounds| {
         bounds.extend(take_lost(slots, &stores.calls));
         let terms = terms(slots, env, stores, &request, &bounds)?;
-        roll_back(slots, env, stores, &bounds, request.describe(), terms)
+        roll_back(slots, env, stores, &bounds, request.describe(), (terms, None))
     });
     if let Err(why) = outcome {
         // The roles that `take_lost` has found still have to roll back.
@@ -142,7 +151,7 @@ fn diverge(slots: &mut [Slot], env: &Env, stores: &mut Stores, at: usize, (posit
     if reorders {
         reordering::record_timers(&slots[at], bound.position, stores);
     }
-    let outcome = roll_back(slots, env, stores, &[bound], (Origin::Divergence, cause.clone()), None);
+    let outcome = roll_back(slots, env, stores, &[bound], (Origin::Divergence, cause.clone()), (None, None));
     if reorders && outcome.is_ok() {
         stores.calls.decide(Decision::Replay { role, note: ReplayNote::Reordered }, env, &mut stores.reporter);
         stores.reporter.mark_cut();
@@ -163,7 +172,7 @@ fn stay_down(slots: &mut [Slot], env: &Env, stores: &mut Stores, at: usize) {
     let (role, position) = (slots[at].track.role, stable_line::line(slots, env, &stores.channels)[at]);
     let cause = format!("role `{}` stays down", env.network.role_name(role));
     let bound = Bound { role, position, reason: Reason::StaysDown };
-    let cuts = roll_back(slots, env, stores, &[bound], (Origin::Failure, cause), None).unwrap_or_default();
+    let cuts = roll_back(slots, env, stores, &[bound], (Origin::Failure, cause), (None, None)).unwrap_or_default();
     let slot = &mut slots[at];
     if let Some(cut) = cuts.into_iter().find(|cut| cut.role == role) {
         (slot.track.progress.position, slot.track.progress.sent) = (cut.to, cut.sent);
@@ -172,18 +181,19 @@ fn stay_down(slots: &mut [Slot], env: &Env, stores: &mut Stores, at: usize) {
     branches::stop_permanently(slot, env, stores);
 }
 
+/// The roles that have `failed` are those of the bounds, unless they are given.
 fn roll_back(
     slots: &mut [Slot],
     env: &Env,
     stores: &mut Stores,
     bounds: &[Bound],
     (origin, cause): (Origin, String),
-    terms: Option<Box<Terms>>,
+    (terms, failed): (Option<Box<Terms>>, Option<Vec<RoleId>>),
 ) -> Result<Vec<Cut>, String> {
     let trace = trace(slots, &env.network, &stores.channels);
     let mut rollback = Rollback { terms, ..plan(slots, env, &trace, bounds, (origin, cause))? };
     if origin == Origin::Failure {
-        rollback.failed = bounds.iter().map(|bound| bound.role).collect();
+        rollback.failed = failed.unwrap_or_else(|| bounds.iter().map(|bound| bound.role).collect());
     }
     let is_cut_at = |bound: &Bound| rollback.cuts.iter().any(|cut| cut.role == bound.role && cut.to <= bound.position);
     debug_assert!(
@@ -194,6 +204,9 @@ fn roll_back(
     let execution = format!("{}.{}", env.generation, stores.calls.state.count + 1);
     let ended = losses::ended_roles(slots, &rollback.cuts, &stores.calls);
     stores.calls.due_turns.clear();
+    if origin.is_requested() {
+        stores.inbox.dialogues = <_>::default();
+    }
     let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());
     for cut in &rollback.cuts {
         let journal = &slots[cut.role.index()].track;

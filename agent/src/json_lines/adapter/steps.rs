@@ -2,10 +2,11 @@
 //! events.
 //!
 //! Replay skips the body of a finished step, so nothing that the journal records may happen inside one. An idempotent step inside
-//! another is therefore recorded as part of the outer one's outcome. No line can make a worker repeat an exception, so an abandoned
-//! step ends the instance, and stays open for the next one.
+//! another is therefore recorded as part of the outer one's outcome. If the worker does anything else before a step has a result, the
+//! step is *left*: its outcome lacks its key. The worker may have caught an error, or the step may still run in another thread. The
+//! next request or result under that key then gets a record of its own, which is numbered so that a rollback finds the records in order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rekindle_launch::json_lines::Spec;
 use rekindle_statemachine::apps::journal::Verdict;
@@ -18,9 +19,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::Outbox;
+use super::inheritance::InheritedSteps;
 
-/// The libraries' compensation journal begins with this step. It probes for results, which replay cannot repeat.
-const COMPENSATION_KEY: &str = "undoable 1";
+/// The keys of the compensation journal are this and a number. A worker finds the journal's end by leaving such a step.
+const JOURNAL_KEY: &str = "undoable ";
+/// The number of keys for which a role remembers that their steps were left.
+const MAX_LEFT_KEYS: usize = 1_024;
 
 /// Step results by key. The outcome of a step is its own result and those of the steps inside it.
 type Results = BTreeMap<String, Box<RawValue>>;
@@ -34,35 +38,60 @@ pub(super) struct Steps {
     taken: u64,
     /// The results of the steps before the first border or checkpoint, which a resumed worker reaches again.
     first: Option<Results>,
+    /// The hashes of the keys without a result, oldest first, each with the number of its records.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    left: VecDeque<(String, u32)>,
+    #[serde(default, skip_serializing_if = "InheritedSteps::is_empty")]
+    pub(super) inherited: InheritedSteps,
     #[serde(skip)]
     has_passed_border: bool,
     /// The results of this round's steps.
     #[serde(skip)]
     known: Results,
+    /// The keys for which the worker may write a result.
+    #[serde(skip)]
+    begun: BTreeSet<String>,
     #[serde(skip)]
     open: Option<Open>,
 }
 
+/// A worker's `step` line.
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    pub(super) key: String,
+    pub(super) idempotent: bool,
+    pub(super) thread: Option<u64>,
+}
+
 #[derive(Debug)]
 struct Open {
-    key: String,
+    step: Request,
     request: u64,
     stage: Stage,
-    inner: Results,
+    /// The keys of the steps that have begun inside it.
+    nested: BTreeSet<String>,
+    results: Results,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Requested,
+    /// The worker has already written the result, after the step was left.
+    Late,
     Running,
     Abandoned,
     Recording,
+    Leaving,
 }
 
 impl Steps {
     /// Whether a step's outcome is being written to the log.
     pub(super) fn is_recording(&self) -> bool {
-        self.open.as_ref().is_some_and(|open| open.stage == Stage::Recording)
+        self.open.as_ref().is_some_and(|open| matches!(open.stage, Stage::Late | Stage::Recording | Stage::Leaving))
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.stage == Stage::Running && !is_journal_key(&open.step.key))
     }
 
     pub(super) fn request(&self) -> Option<u64> {
@@ -81,126 +110,230 @@ impl Steps {
         self.has_passed_border = true;
     }
 
-    /// Fails if a step is open.
-    pub(super) fn check_closed(&self) -> Result<(), String> {
-        let Some(Open { key, stage, .. }) = &self.open else { return Ok(()) };
-        let key = shown(key);
-        Err(if *stage == Stage::Abandoned {
-            format!("continued after step `{key}` had failed; in an app, catch the error inside the step and return it")
-        } else {
-            format!("continued inside step `{key}`; in an app, a step may only log, publish and run idempotent steps")
-        })
+    /// Whether the open step, if any, can stay open during this request.
+    pub(super) fn admits(&self, step: &Request) -> bool {
+        self.result(&step.key).is_some()
+            || self.inherited.has_result(&step.key)
+            || self.open.as_ref().is_none_or(|open| open.step.key == step.key)
+            || self.is_nested(step)
     }
 
-    /// Begins a step. Returns whether the worker has to wait for the agent's reply.
-    pub(super) fn begin(
-        &mut self,
-        key: String,
-        idempotent: bool,
-        spec: &Spec,
-        out: &mut Outbox,
-    ) -> Result<bool, String> {
-        if key == COMPENSATION_KEY {
-            return Err("uses `undo`, which an app never calls; remove it".to_owned());
-        }
+    /// Whether the open step, if any, can stay open during a result for this key.
+    pub(super) fn admits_result(&self, key: &str) -> bool {
+        self.open.as_ref().is_none_or(|open| open.step.key == key || open.nested.contains(key))
+    }
+
+    fn is_nested(&self, step: &Request) -> bool {
+        let is_same_thread = |open: &Open| open.step.thread.zip(step.thread).is_none_or(|(one, other)| one == other);
+        step.idempotent
+            && !is_journal_key(&step.key)
+            && self.is_running()
+            && self.open.as_ref().is_some_and(is_same_thread)
+    }
+
+    fn result(&self, key: &str) -> Option<&RawValue> {
         let first = self.first.as_ref().filter(|_| !self.has_passed_border);
-        let results = [self.open.as_ref().map(|open| &open.inner), Some(&self.known), first];
-        if let Some(result) = results.iter().flatten().find_map(|results| results.get(&key)) {
-            out.line(&AgentLine::Step { key: &key, state: StepState::Done, result: Some(result) });
-            return Ok(false);
-        }
-        if self.open.as_ref().is_some_and(|open| idempotent && open.stage == Stage::Running && open.key != key) {
-            out.line(&AgentLine::Step { key: &key, state: StepState::New, result: None });
-            return Ok(false);
-        }
-        self.check_closed()?;
-        let (request, name, begin) = (out.next_request(), excerpt(&key, limits::LABEL_BYTES / 2), !idempotent);
-        // The name may be cut short. A worker may use a key again in a later round, so the journal needs the round too.
-        let hash = format!("{:.32}", blake3::hash(key.as_bytes()).to_hex());
-        let unique = format!("{}.{}/{hash}", self.round, self.taken);
-        let claim = if spec.claims_by_key { hash } else { unique.clone() };
-        let call = CallInfo { digest: Some(String::new()), request: Some(claim), idempotent, ..CallInfo::default() };
-        out.frame(
-            FromWorker::Step {
-                request,
-                key: unique,
-                name,
-                attempt: 1,
-                begin,
-                compensates: None,
-                grace_ms: None,
-                timeout_ms: None,
-                call: Some(Box::new(call)),
-                preview: None,
-                limit: None,
-            },
-            None,
-        );
-        self.open = Some(Open { key, request, stage: Stage::Requested, inner: Results::new() });
-        Ok(true)
+        let results = [self.open.as_ref().map(|open| &open.results), Some(&self.known), first];
+        results.into_iter().flatten().find_map(|results| results.get(key)).map(|result| &**result)
     }
 
-    /// Called when the agent permits the step to run.
-    pub(super) fn run(&mut self, unknown: bool, out: &mut Outbox) {
-        if let Some(open) = &mut self.open {
-            open.stage = Stage::Running;
-            let state = if unknown { StepState::Unknown } else { StepState::New };
-            out.line(&AgentLine::Step { key: &open.key, state, result: None });
+    /// Records that the worker continues without the open step's result. Returns whether there is such a step.
+    pub(super) fn leave(&mut self, out: &mut Outbox) -> bool {
+        let Some(open) = &mut self.open else { return false };
+        if !is_journal_key(&open.step.key) {
+            out.log("warning", format!("the role continues without a result of step `{}`", shown(&open.step.key)));
         }
+        open.record(Stage::Leaving, out);
+        true
+    }
+
+    /// Begins a step that [`Steps::admits`]. Returns whether the worker has to wait for the agent's reply.
+    pub(super) fn begin(&mut self, step: Request, spec: &Spec, out: &mut Outbox) -> bool {
+        // A replay skips the body of an open step, and finds this result in its outcome.
+        let results = self.open.as_mut().map_or(&mut self.known, |open| &mut open.results);
+        results.extend(self.inherited.take(&step.key));
+        if let Some(result) = self.result(&step.key) {
+            out.line(&AgentLine::Step { key: &step.key, state: StepState::Done, result: Some(result) });
+            return false;
+        }
+        let Some(open) = &mut self.open else {
+            self.ask(step, (Stage::Requested, Results::new()), spec, out);
+            return true;
+        };
+        let is_retry = open.step.key == step.key;
+        if is_retry {
+            open.stage = Stage::Running;
+        } else {
+            open.nested.insert(step.key.clone());
+        }
+        self.permit(&step, is_retry, out);
+        false
+    }
+
+    /// Requests the next record of a key.
+    fn ask(&mut self, step: Request, (stage, results): (Stage, Results), spec: &Spec, out: &mut Outbox) {
+        let request = out.next_request();
+        let id = match self.times_left(&step.key) {
+            0 => hash(&step.key),
+            times => format!("{}+{times}", hash(&step.key)),
+        };
+        // The name may be cut short. A worker may use a key again in a later round, so the journal needs the round too.
+        let unique = format!("{}.{}/{id}", self.round, self.taken);
+        let claim = if spec.claims_by_key { id } else { unique.clone() };
+        let idempotent = step.idempotent;
+        let call = CallInfo { digest: Some(String::new()), request: Some(claim), idempotent, ..CallInfo::default() };
+        let header = FromWorker::Step {
+            request,
+            key: unique,
+            name: excerpt(&step.key, limits::LABEL_BYTES / 2),
+            attempt: 1,
+            begin: !idempotent,
+            compensates: None,
+            grace_ms: spec.mode.and(Some(spec.grace_ms())),
+            timeout_ms: None,
+            call: Some(Box::new(call)),
+            preview: None,
+            limit: None,
+        };
+        out.frame(header, None);
+        self.open = Some(Open { step, request, stage, nested: BTreeSet::new(), results });
+    }
+
+    /// Tells the worker to perform a step, or to look its outcome up.
+    fn permit(&mut self, step: &Request, may_have_run: bool, out: &mut Outbox) {
+        let may_have_run = may_have_run || self.inherited.is_in_doubt(&step.key);
+        let is_unknown = !step.idempotent && (may_have_run || self.times_left(&step.key) > 0);
+        let state = if is_unknown { StepState::Unknown } else { StepState::New };
+        out.line(&AgentLine::Step { key: &step.key, state, result: None });
+        self.begun.insert(step.key.clone());
+    }
+
+    /// Called when the agent permits the step to run. Returns whether the worker has to wait for a further reply.
+    pub(super) fn run(&mut self, unknown: bool, out: &mut Outbox) -> bool {
+        let Some(open) = &mut self.open else { return false };
+        if open.stage == Stage::Late {
+            open.record(Stage::Recording, out);
+            return true;
+        }
+        open.stage = Stage::Running;
+        let step = open.step.clone();
+        self.permit(&step, unknown, out);
+        false
     }
 
     /// Completes the requested step with an operator's result. The worker then gets it like a recorded one.
     pub(super) fn supply(&mut self, result: &str, out: &mut Outbox) -> Result<(), String> {
-        let Some(key) = self.open.as_ref().map(|open| open.key.clone()) else { return Ok(()) };
+        let Some(open) = &mut self.open else { return Ok(()) };
         // The result has to fit on one line, and JSON has line breaks only between its tokens.
         let result = RawValue::from_string(result.replace(['\n', '\r'], " ")).map_err(|error| error.to_string())?;
-        self.complete(&key, result, out)?;
-        self.open.iter_mut().for_each(|open| open.stage = Stage::Requested);
+        open.results.insert(open.step.key.clone(), result);
+        open.record(open.stage, out);
         Ok(())
     }
 
+    /// A step stays open after an error, so that the next instance finds it interrupted if the error ends the worker.
     pub(super) fn abandon(&mut self, key: &str) {
-        self.open.iter_mut().filter(|open| open.key == key).for_each(|open| open.stage = Stage::Abandoned);
+        self.begun.remove(key);
+        self.open.iter_mut().filter(|open| open.step.key == key).for_each(|open| open.stage = Stage::Abandoned);
     }
 
-    /// Records a step's result. Returns whether the worker has to wait for the agent's reply.
-    pub(super) fn complete(&mut self, key: &str, result: Box<RawValue>, out: &mut Outbox) -> Result<bool, String> {
-        let not_begun = || format!("wrote a result for step `{}`, which it had not begun", shown(key));
-        let open = self.open.as_mut().ok_or_else(not_begun)?;
-        open.inner.insert(key.to_owned(), result);
-        if open.key != key {
-            out.line(&AgentLine::Remembered { key });
+    /// Records a result that [`Steps::admits_result`]. Returns whether the worker has to wait for the agent's reply.
+    pub(super) fn complete(
+        &mut self,
+        key: String,
+        result: Box<RawValue>,
+        spec: &Spec,
+        out: &mut Outbox,
+    ) -> Result<bool, String> {
+        if !self.begun.remove(&key) {
+            return Err(format!("wrote a result for step `{}`, which it had not begun", shown(&key)));
+        }
+        let Some(open) = &mut self.open else {
+            let results = Results::from([(key.clone(), result)]);
+            self.ask(Request { key, idempotent: false, thread: None }, (Stage::Late, results), spec, out);
+            return Ok(true);
+        };
+        open.results.insert(key.clone(), result);
+        if open.step.key != key {
+            out.line(&AgentLine::Remembered { key: &key });
             return Ok(false);
         }
-        open.stage = Stage::Recording;
-        let (request, content_type) = (open.request, Some(JSON.to_owned()));
+        open.record(Stage::Recording, out);
+        Ok(true)
+    }
+
+    /// Called when the step's outcome is durable, whether this instance or an earlier one reported it. Returns whether the worker has to
+    /// wait for a further reply.
+    pub(super) fn conclude(
+        &mut self,
+        outcome: &RawValue,
+        is_replayed: bool,
+        spec: &Spec,
+        out: &mut Outbox,
+    ) -> Result<bool, String> {
+        let Some(Open { step, stage, results: own, .. }) = self.open.take() else { return Ok(false) };
+        let results: Results =
+            serde_json::from_str(outcome.get()).map_err(|_| "has a step of another kind of worker")?;
+        let (key, has_result) = (&step.key, results.contains_key(&step.key));
+        self.count_record(key, has_result);
+        for key in results.keys() {
+            self.inherited.forget(key);
+        }
+        self.known.extend(results);
+        match stage {
+            Stage::Requested if has_result => {
+                out.line(&AgentLine::Step { key, state: StepState::Done, result: self.result(key) });
+            }
+            _ if has_result => out.line(&AgentLine::Remembered { key }),
+            // The recorded run has continued from here. The journal's reader needs the truth even if its replay then differs.
+            Stage::Requested if is_replayed && !is_journal_key(key) => self.permit(&step, true, out),
+            Stage::Requested | Stage::Late => {
+                self.ask(step, (stage, own), spec, out);
+                return Ok(true);
+            }
+            Stage::Running | Stage::Abandoned | Stage::Recording | Stage::Leaving => {}
+        }
+        Ok(false)
+    }
+
+    fn times_left(&self, key: &str) -> u32 {
+        let hash = hash(key);
+        self.left.iter().find(|(its, _)| *its == hash).map_or(0, |(_, times)| *times)
+    }
+
+    fn count_record(&mut self, key: &str, has_result: bool) {
+        let times = self.times_left(key);
+        let hash = hash(key);
+        self.left.retain(|(its, _)| *its != hash);
+        self.left.extend((!has_result).then_some((hash, times + 1)));
+        self.left.drain(..self.left.len().saturating_sub(MAX_LEFT_KEYS));
+    }
+}
+
+impl Open {
+    /// Reports the results so far as the step's outcome.
+    fn record(&mut self, stage: Stage, out: &mut Outbox) {
+        self.stage = stage;
         let header = FromWorker::Complete {
-            request,
+            request: self.request,
             outcome: Verdict::Ok,
             error: None,
-            content_type,
+            content_type: Some(JSON.to_owned()),
             preview: None,
             failure: None,
             unkeyed: false,
             early: None,
         };
-        out.frame(header, to_raw_value(&std::mem::take(&mut open.inner)).ok().as_deref());
-        Ok(true)
+        out.frame(header, to_raw_value(&std::mem::take(&mut self.results)).ok().as_deref());
     }
+}
 
-    /// Called when the step's outcome is durable, whether this instance or an earlier one reported it.
-    pub(super) fn conclude(&mut self, outcome: &RawValue, out: &mut Outbox) -> Result<(), String> {
-        let Some(Open { key, stage, .. }) = &self.open.take() else { return Ok(()) };
-        let results: Results =
-            serde_json::from_str(outcome.get()).map_err(|_| "has a step of another kind of worker")?;
-        out.line(&if *stage == Stage::Requested {
-            AgentLine::Step { key, state: StepState::Done, result: results.get(key).map(|result| &**result) }
-        } else {
-            AgentLine::Remembered { key }
-        });
-        self.known.extend(results);
-        Ok(())
-    }
+fn is_journal_key(key: &str) -> bool {
+    key.strip_prefix(JOURNAL_KEY).is_some_and(|number| number.parse::<u64>().is_ok())
+}
+
+fn hash(key: &str) -> String {
+    format!("{:.32}", blake3::hash(key.as_bytes()).to_hex())
 }
 
 fn shown(key: &str) -> String {

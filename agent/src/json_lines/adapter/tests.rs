@@ -8,7 +8,7 @@ struct Rig(Adapter);
 impl Rig {
     fn started(checkpoint: Option<&Value>) -> (Self, Value) {
         let mut rig =
-            Rig(Adapter::new(Spec { roles: vec!["a".into(), "b".into()], ..Spec::default() }, "state".into()));
+            Rig(Adapter::new(Spec { roles: vec!["a".into(), "b".into()], ..Spec::default() }, "state".into(), None));
         if let Some(saved) = checkpoint {
             rig.frame(json!({"type": "restore", "content_type": JSON}), &saved.to_string());
         }
@@ -51,12 +51,13 @@ fn described(outputs: Vec<Output>) -> Vec<Value> {
         Output::Spawn(variables) => json!(variables),
         Output::WriteFile(content) => json!({"write": String::from_utf8_lossy(&content)}),
         Output::ReadFile(path) => json!({"read": path}),
-        Output::Line(line) => {
+        Output::CloseInput => json!({"close": true}),
+        Output::Line(line) | Output::Notice(line) => {
             assert_eq!(line.iter().position(|byte| *byte == b'\n'), Some(line.len() - 1));
             serde_json::from_slice(&line).expect("a line")
         }
         Output::Frame(header, body) => frame(header, &body),
-        Output::End(header) => frame(header, b""),
+        Output::End(header) | Output::Stop(header) => frame(header, b""),
     };
     outputs.into_iter().map(describe).collect()
 }
@@ -101,13 +102,13 @@ fn a_file_is_read_only_when_a_checkpoint_is_due_and_stays_due_if_that_fails() {
     assert_eq!(rig.line(&offer), [json!({"read": "state.1"})]);
     let Some(Output::Frame(_, saved)) = rig.0.on_file(Ok(b"two\nlines".to_vec())).pop() else { panic!("a checkpoint") };
 
-    let mut next = Rig(Adapter::new(Spec::default(), "state".into()));
+    let mut next = Rig(Adapter::new(Spec::default(), "state".into(), None));
     let restore = json!({"type": "restore", "content_type": FILE_CHECKPOINT});
     assert_eq!(next.frame(restore, &String::from_utf8_lossy(&saved)), [json!({"write": "two\nlines"})]);
 }
 
 #[test]
-fn steps_inside_a_step_are_replayed_with_it_or_rejected() {
+fn an_idempotent_step_inside_a_step_is_replayed_with_it() {
     let (mut rig, _) = Rig::started(None);
     rig.run_step("outer");
     assert_eq!(rig.line(&json!({"type": "step", "key": "inner", "idempotent": true}))[0]["state"], "new");
@@ -118,25 +119,39 @@ fn steps_inside_a_step_are_replayed_with_it_or_rejected() {
     replay.line(&json!({"type": "step", "key": "outer"}));
     assert_eq!(replay.result(&outcome.to_string())[0]["result"], 2);
     assert_eq!(replay.line(&json!({"type": "step", "key": "inner", "idempotent": true}))[0]["result"], 1);
-
-    for line in [json!({"type": "step", "key": "charge"}), send()] {
-        let (mut rig, _) = Rig::started(None);
-        rig.run_step("outer");
-        assert_eq!(rig.line(&line)[0]["frame"], "failed");
-    }
 }
 
 #[test]
-fn an_abandoned_step_ends_the_instance_without_an_outcome() {
-    for line in
-        [json!({"type": "step", "key": "k"}), json!({"type": "step", "key": "wait", "idempotent": true}), send()]
-    {
+fn a_step_that_is_left_is_recorded_without_a_result_and_stays_unknown() {
+    let step = json!({"type": "step", "key": "k"});
+    for line in [json!({"type": "step", "key": "other", "thread": 2}), send()] {
         let (mut rig, _) = Rig::started(None);
         rig.run_step("k");
         assert!(rig.line(&json!({"type": "abandon", "key": "k"})).is_empty());
-        let [failed] = &rig.line(&line)[..] else { panic!("one frame") };
-        assert!(failed["error"].as_str().is_some_and(|error| error.contains("catch the error")), "{failed}");
+        assert_eq!(rig.line(&step)[0]["state"], "unknown", "an immediate retry needs no record");
+        let left = rig.line(&line).remove(1);
+        assert_eq!((&left["frame"], &left["body"]), (&json!("complete"), &json!({})));
+        assert_eq!(rig.result("{}")[0]["frame"], line["type"]);
     }
+
+    // After a rollback, the role claims that record, and then the next.
+    let (mut rig, _) = Rig::started(None);
+    let first = rig.line(&step).remove(0);
+    let second = rig.result("{}").remove(0);
+    assert_ne!((&first["key"], &first["call"]["request"]), (&second["key"], &second["call"]["request"]));
+    assert_eq!(rig.frame(json!({"type": "run", "request": 2, "unknown": false}), "")[0]["state"], "unknown");
+}
+
+#[test]
+fn the_result_of_a_step_that_was_left_gets_a_record_of_its_own() {
+    let (mut rig, _) = Rig::started(None);
+    rig.run_step("k");
+    rig.line(&send());
+    rig.result("{}");
+    assert_eq!(rig.line(&json!({"type": "result", "key": "k", "data": 7}))[0]["frame"], "step");
+    assert_eq!(rig.frame(json!({"type": "run", "request": 2, "unknown": false}), "")[0]["body"], json!({"k": 7}));
+    assert_eq!(rig.result(r#"{"k":7}"#)[0]["type"], "remembered");
+    assert_eq!(rig.line(&json!({"type": "result", "key": "other"}))[0]["frame"], "failed");
 }
 
 #[test]

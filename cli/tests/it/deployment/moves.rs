@@ -1,12 +1,11 @@
 //! Roles move from one agent to another, with real processes.
 
-use std::collections::BTreeMap;
 use std::process::Output;
 
 use nix::sys::signal::Signal;
 
-use crate::harness::stream::{RECEIVER_SCRIPT, Site, incarnations};
-use crate::harness::support::{Running, finish, last_json, wait_for};
+use crate::harness::stream::{RECEIVER_SCRIPT, Site};
+use crate::harness::support::{finish, last_json, wait_for};
 
 /// B checkpoints after each number, and resumes from its checkpoint.
 const CHECKPOINTING_WORKER: &str = r#"
@@ -32,26 +31,24 @@ fn deployment(b: &str) -> String {
     )
 }
 
-fn agent_of(site: &Site, role: usize) -> String {
-    site.session().expect("a session")["roles"][role]["agent"].as_str().expect("an agent").to_owned()
+fn agent_of(site: &Site) -> String {
+    site.session().expect("a session")["agent"].as_str().unwrap_or_default().to_owned()
 }
 
 fn drain(site: &Site, agent: &str) -> Output {
     finish(&mut site.client(&["agent", "drain", agent]))
 }
 
-/// The moved role continues on the other agent with its messages, and its peer is unaffected.
+/// The session continues on the other agent, and B sees each number once.
 fn b_moves(recovery: &str, b: &str) {
     let site = Site::start(&deployment(recovery), b);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();
     wait_for("progress", || site.seen() > 20);
-    let (a, b) = (agent_of(&site, 0), agent_of(&site, 1));
-    assert_ne!(a, b, "each has one role");
-    assert!(drain(&site, &b).status.success());
-    wait_for("B to move", || agent_of(&site, 1) == a);
-    let session = site.completed();
-    assert_eq!(incarnations(&session), [1, 2], "{session}");
+    assert!(drain(&site, &agent_of(&site)).status.success());
+    site.worker("B", 1);
+    site.completed();
+    assert_eq!(site.pids("B").len(), 2);
 }
 
 #[test]
@@ -62,102 +59,6 @@ fn a_replayed_role_leaves_a_drained_agent_and_continues() {
 #[test]
 fn a_checkpointing_role_leaves_a_drained_agent_and_repeats_no_work() {
     b_moves("checkpoint", CHECKPOINTING_WORKER);
-}
-
-/// A role moves to the requested agent, and its old agent keeps running its other roles.
-#[test]
-fn a_role_moves_to_the_requested_agent_and_repeats_no_work() {
-    let site = Site::start(&deployment("checkpoint"), CHECKPOINTING_WORKER);
-    let _agents = [site.agent("east"), site.agent("west")];
-    site.run();
-    wait_for("progress", || site.seen() > 20);
-    let (a, b) = (agent_of(&site, 0), agent_of(&site, 1));
-    let send = |to: &str| finish(&mut site.client(&["session", "move", "s", "--role", "B", "--to", to]));
-    let refused = send("north");
-    assert_eq!(refused.status.code(), Some(1));
-    let error = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(error.contains("`north`") && error.contains("agent list"), "{error}");
-    for to in [&a, &b] {
-        assert!(send(to).status.success());
-        wait_for("B to move", || agent_of(&site, 1) == *to);
-    }
-    let session = site.completed();
-    assert_eq!(incarnations(&session), [1, 3], "{session}");
-}
-
-fn durable(b: &str) -> String {
-    format!("retention = \"durable\"\nmax_restarts = 100\n{}", deployment(b))
-}
-
-/// The first agent and its disk are lost permanently, and the second crashes: the replay needs the messages that moved.
-#[test]
-fn a_durable_role_takes_its_messages_to_the_next_disk() {
-    let site = Site::start(&durable("replay"), RECEIVER_SCRIPT);
-    let mut agents = BTreeMap::from(["east", "west"].map(|name| (name.to_owned(), site.agent(name))));
-    site.run();
-    wait_for("progress", || site.seen() > 20);
-    let (a, b) = (agent_of(&site, 0), agent_of(&site, 1));
-    let drained = drain(&site, &b);
-    assert!(drained.status.success() && !String::from_utf8_lossy(&drained.stderr).contains("is not moved"));
-    wait_for("B to move", || has_settled_on(&site, &a));
-    agents.values_mut().for_each(Running::kill);
-    assert!(finish(&mut site.client(&["agent", "lost", &b, "--force"])).status.success());
-    let _restarted = site.agent(&a);
-    site.completed();
-}
-
-/// Whether B is on this agent, and no recovery is open.
-fn has_settled_on(site: &Site, agent: &str) -> bool {
-    let session = site.session().expect("a session");
-    session["roles"][1]["agent"] == agent && session["phase"] != "recovering"
-}
-
-#[test]
-fn a_durable_role_moves_with_its_checkpoint_when_its_agent_shuts_down() {
-    let site = Site::start(&durable("checkpoint"), CHECKPOINTING_WORKER);
-    let mut agents =
-        BTreeMap::from(["east", "west"].map(|name| (name.to_owned(), site.agent_with(name, &["--drain", "10m"]))));
-    site.run();
-    wait_for("progress", || site.seen() > 20);
-    let source = agents.get_mut(&agent_of(&site, 1)).expect("one of the two");
-    source.signal(Signal::SIGTERM);
-    assert!(source.ended().success());
-    let session = site.completed();
-    assert_eq!(incarnations(&session), [1, 2], "{session}");
-}
-
-/// With no other agent available, the role stays and continues.
-#[test]
-fn a_role_stays_if_no_other_agent_is_available() {
-    let site = Site::start(
-        &deployment("checkpoint").replace("}\nroles.B", ", agent = \"west\" }\nroles.B"),
-        CHECKPOINTING_WORKER,
-    );
-    let _agents = [site.agent("east"), site.agent("west")];
-    site.run();
-    wait_for("progress", || site.seen() > 20);
-    for agent in ["east", "west"] {
-        assert!(drain(&site, agent).status.success());
-    }
-    site.completed();
-}
-
-/// The peer's long-lived connection must not keep the agent from exiting.
-#[test]
-fn an_agent_exits_completely_while_peers_are_connected() {
-    let site = Site::start(
-        &deployment("checkpoint").replace("}\nroles.B", ", agent = \"west\" }\nroles.B"),
-        CHECKPOINTING_WORKER,
-    );
-    let west = site.agent("west");
-    let mut east = site.agent("east");
-    site.run();
-    wait_for("progress", || site.seen() > 20);
-    east.signal(Signal::SIGTERM);
-    assert!(east.ended().success());
-    let log = site.log("east");
-    assert!(!log.contains("still in use"), "{log}");
-    drop(west);
 }
 
 /// Leases last for ten minutes here, so only the agent's shutdown notice can end its lease.
@@ -171,8 +72,10 @@ fn an_agent_that_has_shut_down_gets_no_roles_after_an_uncordon() {
     assert!(east.ended().success());
     assert!(finish(&mut site.client(&["agent", "uncordon", "east"])).status.success());
     site.start_session(&["--session", "s"]);
-    assert_eq!([agent_of(&site, 0), agent_of(&site, 1)], ["west", "west"]);
-    assert_eq!(incarnations(&site.completed()), [1, 1]);
+    site.worker("B", 0);
+    assert_eq!(agent_of(&site), "west");
+    site.completed();
+    assert_eq!(site.pids("B").len(), 1);
 }
 
 /// Also covers agents of the previous release, which send no shutdown notice.

@@ -1,100 +1,53 @@
-//! A deployment file that runs as an app, whose roles are its JSON-lines workers.
+//! Translates a deployment file into the manifest of an app, whose roles are its JSON-lines workers.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::sync::Once;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use rekindle_launch::json_lines::{COMMAND, Spec, Stall};
+use rekindle_launch::json_lines::{COMMAND, Protocol, Spec, Stall};
 use rekindle_protocol::code::Code;
-use rekindle_protocol::image::Machine;
+use rekindle_protocol::image::Image;
 use rekindle_protocol::network::Network;
+use rekindle_protocol::program::load;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
+use rekindle_statemachine::agents::check_label;
 use rekindle_statemachine::apps::limits::NAME_BYTES;
 use serde_json::{Value, json};
 
 use super::{
-    CheckpointEvery, DeploymentFile, Engine, MAX_FILE_BYTES, MilliCpus, PlaceTable, RoleTable, SecretTable,
-    default_grace, milliseconds,
+    CheckpointEvery, DeploymentFile, ExitStatus, MilliCpus, PlaceTable, RoleTable, SecretTable, Strategy, default_grace,
 };
-use crate::{external_role, job_directory, protocols};
+use crate::terminal::stderr_log::say;
+use crate::{job_directory, protocols};
 
-/// The keys that have a meaning in an app.
-const FILE_KEYS: [&str; 11] = [
-    "app",
-    "engine",
-    "protocol",
-    "name",
-    "retention",
-    "max_restarts",
-    "checkpoint_every",
-    "spread",
-    "max_line",
-    "env",
-    "roles",
-];
-const ROLE_KEYS: [&str; 15] = [
-    "command",
-    "count",
-    "mode",
-    "recovery",
-    "fresh_at_borders",
-    "place",
-    "env",
-    "secrets",
-    "memory",
-    "cpu",
-    "processes",
-    "open_files",
-    "stall_timeout",
-    "alive_by_log",
-    "grace",
-];
+/// The lowest `max_line` still fits a worker's smallest messages.
+const LINE_BYTES: RangeInclusive<u64> = 1 << 10..=64 << 20;
 /// The kernel's limit on one argument of a command.
 const MAX_ARGUMENT_BYTES: usize = 128 << 10;
 
-/// Whether a deployment file selects the app engine, or uses a feature that only apps have. `false` for an invalid file.
-pub fn is_app(path: &Path, sizes: &BTreeMap<String, u16>) -> bool {
-    let check = || {
-        // Reading a pipe would consume it.
-        let file = DeploymentFile::read(Some(path).filter(|path| path.is_file())?).ok()?;
-        if let Some(engine) = file.engine {
-            return Some(engine == Engine::App);
-        }
-        if file.app.is_some() || matches!(file.checkpoint_every, CheckpointEvery::Interval(_)) {
-            return Some(true);
-        }
-        let directory = job_directory::of(path).ok()?;
-        let refusal = file.program(&directory, sizes).ok()?.compile(file.name.as_deref()).err()?;
-        let needs_app = refusal.located().iter().any(|finding| finding.code == Code::NotRunnable.as_str());
-        Some(needs_app && file.network(&directory, sizes).is_ok())
-    };
-    check().unwrap_or(false)
-}
-
 /// The app's manifest. Its paths are relative to the file's directory.
 pub fn manifest(path: &Path) -> Result<Value> {
-    let (file, directory) = (DeploymentFile::read(path)?, job_directory::of(path)?);
-    let written: toml::Table = rekindle_files::read_document(path, MAX_FILE_BYTES)?.parse()?;
-    let manifest = check_keys(&written).and_then(|()| file.manifest(path, &directory));
-    let mut manifest = manifest.with_context(|| format!("{} runs as an app", path.display()))?;
-    // An app counts restarts without progress, so it has a default of its own.
-    manifest["max_restarts"] = json!(written.contains_key("max_restarts").then_some(file.max_restarts));
-    for name in nondeterministic_roles(path, &file)? {
-        manifest["roles"][name]["deterministic"] = json!(false);
+    // A command may read the file several times.
+    static WARNING: Once = Once::new();
+    let file = DeploymentFile::read(path)?;
+    let translation = Translation::new(path, &file)?;
+    let manifest = translation.manifest(path).with_context(|| format!("in {}", path.display()))?;
+    let ignored = translation.ignored_keys();
+    if !ignored.is_empty() {
+        let keys = ignored.join("`, `");
+        WARNING.call_once(|| say(&format!("warning: these keys of {} have no effect: `{keys}`", path.display())));
     }
     Ok(manifest)
 }
 
-/// The roles of the file at `path` that resume at checkpoints. An app's roles use replay unless the file sets another recovery mode.
+/// The roles of the file at `path` that cannot replay, and resume at a checkpoint or at their start.
 pub fn nondeterministic_roles(path: &Path, file: &DeploymentFile) -> Result<Vec<String>> {
-    let written: toml::Table = rekindle_files::read_document(path, MAX_FILE_BYTES)?.parse()?;
-    let sets_mode = |name: &str| {
-        let role = written.get("roles").and_then(|roles| roles.get(name));
-        role.is_some_and(|role| role.get("mode").or(role.get("recovery")).is_some())
-    };
-    let roles = file.roles.iter().filter(|(name, role)| {
-        sets_mode(name) && role.mode != Mode::Replay && !external_role::is_external(&role.command.0)
-    });
+    let translation = Translation::new(path, file)?;
+    let roles =
+        file.roles.iter().filter(|(name, role)| !role.is_external() && translation.mode(name, role) != Mode::Replay);
     Ok(roles.map(|(name, _)| name.clone()).collect())
 }
 
@@ -110,79 +63,114 @@ pub(crate) fn override_variables(command: &mut [String], variables: &[(String, S
     Ok(())
 }
 
-fn check_keys(file: &toml::Table) -> Result<()> {
-    let check = |table: &toml::Table, known: &[&str], place: &str| match table
-        .keys()
-        .find(|key| !known.contains(&key.as_str()))
-    {
-        Some(key) => {
-            bail!("{place}`{key}` does not apply to an app\nhint: remove it; an app takes `{}`", known.join("`, `"))
-        }
-        None => Ok(()),
-    };
-    check(file, &FILE_KEYS, "")?;
-    let roles = file.get("roles").and_then(toml::Value::as_table).into_iter().flatten();
-    for (name, role) in roles.filter_map(|(name, role)| Some((name, role.as_table()?))) {
-        check(role, &ROLE_KEYS, &format!("[roles.{name}]: "))?;
-    }
-    Ok(())
+struct Translation<'a> {
+    file: &'a DeploymentFile,
+    directory: PathBuf,
+    network: Network,
+    /// The roles' plain state machines, which a protocol with a pool or a deadline does not have.
+    image: Option<Image>,
+    has_app_defaults: bool,
 }
 
-impl DeploymentFile {
-    /// Compiles the protocol. A family without a size gets a small placeholder, because each session sets the real size at its start.
-    fn network(&self, directory: &Path, overrides: &BTreeMap<String, u16>) -> Result<Network> {
-        let (program, name) = (self.program(directory, overrides)?, self.name.as_deref());
-        let sizes =
-            program.typical_sizes(name).unwrap_or_else(|| self.family_sizes(&program.families(name), overrides));
-        program.compile_network(name, &sizes).map_err(protocols::invalid)
+impl<'a> Translation<'a> {
+    fn new(path: &Path, file: &'a DeploymentFile) -> Result<Self> {
+        let (directory, name) = (job_directory::of(path)?, file.name.as_deref());
+        let program = file.program(&directory, &BTreeMap::new())?;
+        // A family without a size gets a small placeholder, because each session sets the real size at its start.
+        let sizes = protocols::checked_sizes(&program, name);
+        let network = program.compile_network(name, &sizes).map_err(protocols::invalid)?;
+        let image = program.with_sizes(sizes).compile(name);
+        let lacks_machines =
+            image.as_ref().is_err_and(|report| report.located().iter().any(|it| it.code == Code::NotRunnable.as_str()));
+        let has_app_defaults = file.has_app_defaults(lacks_machines);
+        Ok(Translation { file, directory, network, image: image.ok(), has_app_defaults })
     }
 
-    fn manifest(&self, path: &Path, directory: &Path) -> Result<Value> {
-        let network = self.network(directory, &BTreeMap::new())?;
-        self.check_roles(&network.name, &network.roles.iter().map(|role| role.name.clone()).collect::<Vec<_>>())?;
-        let interval_ms = match self.checkpoint_every {
-            CheckpointEvery::Interval(interval) => Some(milliseconds(interval)),
-            every if every == CheckpointEvery::default() => None,
-            CheckpointEvery::Borders(_) => bail!("an app checkpoints by time\nhint: write checkpoint_every = \"10s\""),
+    fn mode(&self, name: &str, role: &RoleTable) -> Mode {
+        self.file.mode(name, role, self.has_app_defaults)
+    }
+
+    fn ignored_keys(&self) -> Vec<&'static str> {
+        let file = self.file;
+        let any_role = |has_key: fn(&RoleTable) -> bool| file.roles.values().any(has_key);
+        let keys = [
+            ("backoff", file.backoff.is_some()),
+            ("lost_after", file.lost_after.is_some()),
+            ("max_rollback", file.max_rollback.is_some()),
+            ("place.prefer", any_role(|role| matches!(role.place, Some(PlaceTable::Prefer(_))))),
+            ("standby", any_role(|role| role.standby.is_some())),
+            ("version", any_role(|role| role.version.is_some())),
+            ("window", file.window.is_some()),
+        ];
+        keys.into_iter().filter_map(|(key, is_set)| is_set.then_some(key)).collect()
+    }
+
+    fn manifest(&self, path: &Path) -> Result<Value> {
+        let (file, network) = (self.file, &self.network);
+        file.check_roles(&network.name, &network.roles.iter().map(|role| role.name.clone()).collect::<Vec<_>>())?;
+        let strategy = match file.strategy {
+            Strategy::Protocol => None,
+            Strategy::AllForOne => Some("all-for-one"),
+            Strategy::OneForOne | Strategy::RestForOne => bail!(
+                "the strategies `one-for-one` and `rest-for-one` restart a role without the peers that depend on it, so the \
+                 session can deadlock\n\
+                 hint: remove `strategy` to restart exactly the affected roles; mode = \"replay\" confines a crash to its role"
+            ),
         };
+        ensure!(
+            LINE_BYTES.contains(&file.max_line),
+            "`max_line` is at least 1KiB and at most 64MiB\nhint: larger states can be saved as files"
+        );
+        let protocol = self.protocol()?;
         let mut roles = BTreeMap::new();
-        for (name, role) in &self.roles {
-            let settings = self.role_manifest((name, role), &network, directory, interval_ms);
-            roles.insert(name, settings.with_context(|| format!("[roles.{name}]"))?);
+        for (name, role) in &file.roles {
+            roles.insert(name, self.role(name, role, &protocol).with_context(|| format!("[roles.{name}]"))?);
         }
-        Ok(json!({
-            "name": self.app.clone().unwrap_or_else(|| name_of(path)),
-            "protocol": self.protocol,
-            "global_protocol": self.name,
+        // Roles that need different hosts cannot share an agent.
+        let has_placement = !self.has_app_defaults && roles.values().any(|role| role["labels"][0].is_string());
+        let mut manifest = json!({
+            "name": file.app.clone().unwrap_or_else(|| name_of(path)),
+            "protocol": file.protocol,
+            "global_protocol": file.name,
             "command": COMMAND,
-            "environment": self.env,
-            "durable_messages": self.retention == Retention::Durable,
+            "environment": file.env,
+            "durable_messages": file.retention == Retention::Durable,
             "on_orphan": "pause",
-            "spread": self.spread,
+            "spread": file.spread.as_deref().or(has_placement.then_some("host")),
+            "max_restarts": file.max_restarts,
             "roles": roles,
-        }))
+        });
+        let optional = json!({
+            "module_paths": Some(protocol.include).filter(|paths| !paths.is_empty()),
+            "strategy": strategy,
+            "widen": file.widen.then_some(true),
+            // A worker keeps its process while it waits.
+            "evict_after_ms": (!self.has_app_defaults).then_some(0),
+        });
+        for (key, value) in set_keys(optional) {
+            manifest[key] = value;
+        }
+        Ok(manifest)
     }
 
-    fn role_manifest(
-        &self,
-        (name, role): (&str, &RoleTable),
-        network: &Network,
-        directory: &Path,
-        interval_ms: Option<u64>,
-    ) -> Result<Value> {
-        if external_role::is_external(&role.command.0) {
+    /// The protocol's modules, under the paths that the file gives them.
+    fn protocol(&self) -> Result<Protocol> {
+        let text = |path: &PathBuf| path.to_string_lossy().into_owned();
+        let main = text(&self.file.protocol);
+        let include: Vec<String> = self.file.include.iter().map(text).collect();
+        let mut read = |path: &str| protocols::module(&text(&self.directory.join(path))).ok();
+        let program = load(&main, &include, &mut read).map_err(protocols::invalid)?;
+        let files = program.sources().iter().map(|source| (source.path.clone(), source.text.clone())).collect();
+        Ok(Protocol { main, include, files, name: self.file.name.clone() })
+    }
+
+    fn role(&self, name: &str, role: &RoleTable, protocol: &Protocol) -> Result<Value> {
+        if role.is_external() {
             return Ok(json!({"external": true, "count": role.count}));
         }
-        role.command.check(directory)?;
-        let labels = match &role.place {
-            Some(PlaceTable::Prefer(_)) => {
-                bail!("an app has no preferred labels\nhint: require it with `label`, or remove `place`")
-            }
-            Some(PlaceTable::Label(label)) => vec![label],
-            None => Vec::new(),
-        };
+        role.command.check(&self.directory)?;
         let source = |secret: &SecretTable| match secret {
-            SecretTable::File(file) => json!({"file": directory.join(file).to_string_lossy()}),
+            SecretTable::File(file) => json!({"file": self.directory.join(file).to_string_lossy()}),
             SecretTable::Env(variable) => json!({"env": variable}),
         };
         let secrets: BTreeMap<_, _> = role.secrets.iter().map(|(name, secret)| (name, source(secret))).collect();
@@ -191,25 +179,17 @@ impl DeploymentFile {
                 "`{name}` is in both `env` and `secrets`\nhint: remove it from `env`, which is stored in the cluster"
             );
         }
-        let spec = Spec {
-            command: role.command.0.clone(),
-            environment: role.env.clone(),
-            roles: network.declared().into_iter().map(str::to_owned).collect(),
-            fresh_at_borders: role.fresh_at_borders,
-            line_bytes: self.sizes()?.line_bytes,
-            machine: (role.mode == Mode::Stateless).then(|| self.machine(name, network, directory)).transpose()?,
-            stall: role
-                .stall_timeout
-                .map(|timeout| Stall { timeout_ms: milliseconds(timeout), alive_by_log: role.alive_by_log }),
-            grace_ms: (role.grace != default_grace()).then(|| milliseconds(role.grace)),
-            claims_by_key: true,
-        };
+        let spec = self.spec(name, role, protocol)?;
         let argument = serde_json::to_string(&spec)?;
-        ensure!(
-            argument.len() < MAX_ARGUMENT_BYTES,
-            "its command, its `env` and a stateless role's state machine exceed 128 KiB"
-        );
-        let mut settings = json!({
+        ensure!(argument.len() < MAX_ARGUMENT_BYTES, "its command, its `env` and the protocol's text exceed 128 KiB");
+        let replays = spec.mode() == Mode::Replay;
+        // Such a role may compensate steps. It then reads their journal at its start, which no replay can repeat.
+        let may_compensate = replays && role.exit_status == ExitStatus::MustBe0 && !role.fresh_at_borders;
+        let interval_ms = match self.file.checkpoint_every {
+            CheckpointEvery::Interval(interval) => Some(milliseconds(interval)),
+            CheckpointEvery::Borders(_) => None,
+        };
+        Ok(Value::Object(set_keys(json!({
             "secrets": (!secrets.is_empty()).then_some(secrets),
             "memory_bytes": role.memory,
             "cpu_thousandths": role.cpu.map(|MilliCpus(thousandths)| thousandths),
@@ -220,24 +200,76 @@ impl DeploymentFile {
             // With process hosting, the keeper kills any processes that a worker leaves behind, including daemons.
             "hosting": "process",
             "checkpoint_interval_ms": interval_ms,
-            "labels": labels,
-        });
-        // Nodes of earlier releases reject keys that they do not know.
-        if let Some(keys) = settings.as_object_mut() {
-            keys.retain(|_, value| !value.is_null());
-        }
-        Ok(settings)
+            "labels": Vec::from_iter(label(role)?),
+            "deterministic": (!replays).then_some(false),
+            "on_divergence": may_compensate.then_some("rollback"),
+        }))))
     }
 
-    /// The role's state machine. A stateless worker receives the names of its states.
-    fn machine(&self, role: &str, network: &Network, directory: &Path) -> Result<Machine> {
-        let image = self.program(directory, &BTreeMap::new())?.compile(self.name.as_deref());
-        let image = image.ok().filter(|_| network.families.is_empty());
-        image.and_then(|image| image.machine(image.role(role)?).cloned()).context(
-            "in an app, a stateless role needs a protocol without families and without branches that the runtime takes\n\
-             hint: write mode = \"replay\"; checkpoints still apply",
-        )
+    fn spec(&self, name: &str, role: &RoleTable, protocol: &Protocol) -> Result<Spec> {
+        let (file, mode) = (self.file, self.mode(name, role));
+        ensure!(
+            self.image.is_some() || mode != Mode::Stateless,
+            "a stateless role needs a protocol without pools, quorums and branches that the runtime takes\n\
+             hint: write mode = \"replay\"; checkpoints still apply"
+        );
+        let has_families = !self.network.families.is_empty();
+        // The state machines of large families can be too costly to compute for a worker that does not need them.
+        let image = self.image.as_ref().filter(|_| mode == Mode::Stateless || !self.has_app_defaults || !has_families);
+        let machine = image.filter(|_| !has_families).and_then(|image| image.machine(image.role(name)?));
+        let states = machine.filter(|machine| json!(machine).to_string().len() < json!(protocol).to_string().len());
+        let counts_borders = !self.has_app_defaults || file.checkpoint_every != CheckpointEvery::default();
+        let checkpoint_every = match file.checkpoint_every {
+            CheckpointEvery::Borders(count) => counts_borders.then_some(count.get()),
+            CheckpointEvery::Interval(_) => None,
+        };
+        let has_exit_rule = !self.has_app_defaults || file.sets(name, "exit_status");
+        Ok(Spec {
+            command: role.command.0.clone(),
+            environment: role.env.clone(),
+            roles: self.network.declared().into_iter().map(str::to_owned).collect(),
+            fresh_at_borders: role.fresh_at_borders,
+            line_bytes: file.max_line,
+            machine: None,
+            stall: role
+                .stall_timeout
+                .map(|timeout| Stall { timeout_ms: milliseconds(timeout), alive_by_log: role.alive_by_log }),
+            grace_ms: (role.grace != default_grace()).then(|| milliseconds(role.grace)),
+            claims_by_key: true,
+            mode: Some(mode),
+            states: states.cloned(),
+            protocol: (image.is_some() && states.is_none()).then(|| protocol.clone()),
+            checkpoint_every,
+            file_bytes: Some(file.max_checkpoint),
+            ignores_exit_status: has_exit_rule && role.exit_status == ExitStatus::Any,
+            publishes_value: !self.has_app_defaults,
+        })
     }
+}
+
+/// The label that a role requires of its agent. Every agent has the label `agent=NAME`.
+fn label(role: &RoleTable) -> Result<Option<String>> {
+    let label = match (&role.agent, &role.place) {
+        (Some(_), Some(_)) => {
+            bail!("`agent` pins the role to one host, and `place` selects hosts by label: keep one of them")
+        }
+        (Some(agent), None) => format!("agent={agent}"),
+        (None, Some(PlaceTable::Label(label))) => label.clone(),
+        (None, Some(PlaceTable::Prefer(_)) | None) => return Ok(None),
+    };
+    check_label(&label).with_context(|| format!("`{label}` is not a valid label"))?;
+    Ok(Some(label))
+}
+
+/// The keys of an object that are not null. Nodes of earlier releases reject keys that they do not know.
+fn set_keys(object: Value) -> serde_json::Map<String, Value> {
+    let Value::Object(mut keys) = object else { return serde_json::Map::new() };
+    keys.retain(|_, value| !value.is_null());
+    keys
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The default app name: the file stem, with invalid characters replaced, truncated to the length limit.

@@ -33,7 +33,9 @@ fn documented(heading: &str) -> Vec<[String; 3]> {
 
 fn check_section<T: DeserializeOwned + Serialize>(heading: &str, minimal: &str) {
     let rows = documented(heading);
-    let keys: BTreeSet<_> = rows.iter().map(|row| row[0].clone()).collect();
+    let ignored = DOCUMENT.lines().find(|line| line.contains("have no effect")).expect("a list of the ignored keys");
+    let ignored = ignored.split('`').skip(1).step_by(2).map(str::to_owned).filter(|key| fields::<T>().contains(key));
+    let keys: BTreeSet<_> = rows.iter().map(|row| row[0].clone()).chain(ignored).collect();
     assert_eq!(keys, fields::<T>(), "keys of the section {heading}");
     let parsed: T = toml::from_str(minimal).expect("the minimal file is valid");
     let shown = serde_json::to_value(&parsed).expect("serializes");
@@ -85,8 +87,8 @@ fn errors_name_their_location() {
     assert!(kind.contains("line 3") && kind.contains("a program"), "{kind}");
     let mode = error("protocol = \"p.scr\"\n[roles.A]\ncommand = \"a\"\nrecovery = \"undo\"\n");
     assert!(mode.contains("line 4") && mode.contains("undo") && mode.contains("replay"), "{mode}");
-    let window = error("protocol = \"p.scr\"\nwindow = \"soon\"\n[roles]\n");
-    assert!(window.contains("line 2") && window.contains("soon"), "{window}");
+    let size = error("protocol = \"p.scr\"\nmax_line = \"long\"\n[roles]\n");
+    assert!(size.contains("line 2") && size.contains("long"), "{size}");
     let empty = error("protocol = \"p.scr\"\n[roles.A]\ncommand = []\n");
     assert!(empty.contains("the command is empty"), "{empty}");
 }
@@ -100,10 +102,10 @@ fn numbers_in_the_environment_and_the_command_stay_as_written() {
     let text =
         role("command = [\"a\", 4]\nenv = { THREADS = 1, PYTHON = 3.10, DEBUG = true }\nmemory = \"2 GB\"\ngrace = 0");
     let file = DeploymentFile::parse(&format!("env.DAY = 2026-01-02\n{text}")).expect("valid");
-    let spec = file.role_spec(&file.roles["A"]);
-    assert_eq!(spec.command, ["a", "4"]);
-    assert_eq!(spec.environment.into_values().collect::<Vec<_>>(), ["2026-01-02", "true", "3.10", "1"]);
-    assert_eq!((spec.process.limits.memory_bytes, spec.process.grace_ms), (Some(2_000_000_000), 0));
+    let role = &file.roles["A"];
+    assert_eq!(role.command.0, ["a", "4"]);
+    assert_eq!(file.env.values().chain(role.env.values()).collect::<Vec<_>>(), ["2026-01-02", "true", "3.10", "1"]);
+    assert_eq!((role.memory, role.grace), (Some(2_000_000_000), Duration::ZERO));
 }
 
 #[test]
@@ -113,8 +115,7 @@ fn errors_suggest_a_fix_and_stay_short() {
         ("stall_timeout = \"5M\"", "write `m` for minutes"),
         ("memory = 512", "\"512MiB\""),
         ("open_files = \"64\"", "without quotes"),
-        ("standby = 17", "at most 16"),
-        ("replicas = 3", "only apps support `replicas`"),
+        ("replicas = 3", "only the SDKs support `replicas`"),
         ("agent = “east”", "curly"),
         (&format!("recovery = \"{}\"", "x".repeat(500_000)), "checkpoint"),
     ] {
@@ -139,7 +140,7 @@ fn legacy_key_names_are_aliases() {
         let file = DeploymentFile::parse(&format!("{top}\n{}", role(&format!("command = \"a\"\n{mode} = \"replay\""))));
         serde_json::to_value(file.expect("valid")).expect("serializes")
     };
-    let new = file("strategy = \"all-for-one\"\nbackoff = { initial = \"2s\", max = \"3s\" }", "mode");
-    assert_eq!(new, file("recovery = \"all-for-one\"\nbackoff = { first = \"2s\", most = \"3s\" }", "recovery"));
-    assert_eq!((&new["backoff"]["max"], &new["roles"]["A"]["mode"]), (&"3s".into(), &"replay".into()));
+    let new = file("strategy = \"all-for-one\"", "mode");
+    assert_eq!(new, file("recovery = \"all-for-one\"", "recovery"));
+    assert_eq!((&new["strategy"], &new["roles"]["A"]["mode"]), (&"all-for-one".into(), &"replay".into()));
 }

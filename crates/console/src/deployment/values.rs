@@ -3,7 +3,6 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use rekindle_statemachine::spec::MAX_STANDBY;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use toml::Value;
@@ -63,7 +62,7 @@ fn text<'de, D: Deserializer<'de>>(deserializer: D, example: &str) -> Result<Str
 pub enum CheckpointEvery {
     /// At borders whose number is a multiple of this.
     Borders(NonZeroU64),
-    /// At the first border after this interval has elapsed. Only apps support this.
+    /// At the first border after this interval has elapsed.
     Interval(#[serde(with = "duration_text")] Duration),
 }
 
@@ -163,12 +162,4 @@ pub(super) fn memory<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Optio
         return Err(Error::custom(format!("{bytes} bytes are too few for any program: add a unit, as in \"512MiB\"")));
     }
     Ok(Some(bytes))
-}
-
-pub(super) fn standby<'de, D: Deserializer<'de>>(from: D) -> Result<u16, D::Error> {
-    let count = u16::deserialize(from)?;
-    if count > MAX_STANDBY {
-        return Err(D::Error::custom(format!("a role has at most {MAX_STANDBY} standbys")));
-    }
-    Ok(count)
 }

@@ -8,7 +8,11 @@ pub const NAME_BYTES: usize = 64;
 const _: () = assert!(NAME_BYTES == crate::limits::APP_BYTES, "a token can name any app");
 /// Bytes of an input, result, step outcome, output, signal or checkpoint. Large ones are in the blob store.
 pub const BLOB_BYTES: usize = 256 << 20;
-/// Bytes of such a value in the log, or of a stream item. When reached: needs the blob store.
+/// Bytes of a checkpoint file of a deployment file's worker.
+pub const CHECKPOINT_FILE_BYTES: usize = 1 << 30;
+/// Bytes of such a checkpoint, with the state of its steps.
+pub const FILE_CHECKPOINT_BYTES: usize = CHECKPOINT_FILE_BYTES + VALUE_BYTES;
+/// Bytes of a value in the log, or of a stream item. When reached: needs the blob store.
 pub const VALUE_BYTES: usize = 4 << 20;
 /// Bytes of a step outcome, checkpoint or message in the log, if there is a blob store.
 pub const INLINE_BYTES: usize = 512 << 10;
@@ -23,6 +27,8 @@ pub const REVISIONS: usize = 1_024;
 pub const IDLE_VERSIONS: usize = 32;
 /// The versions of all services of an app whose order is stored. When reached: the oldest counts as new if it returns.
 pub const VERSIONS: usize = 128;
+/// The digests of code without a version that an app remembers.
+pub const BUILDS: usize = 32;
 /// Length of an attached worker's version, in bytes.
 pub const VERSION_BYTES: usize = 128;
 /// Roles of a session, counting each member of a family.

@@ -17,6 +17,7 @@ use rekindle_statemachine::printable::excerpt;
 use rekindle_statemachine::shared::Place;
 use rekindle_wire::frames::{FromWorker, LinkRequest, ToWorker};
 
+use super::dialogues::Dialogues;
 use super::{cancellations, links};
 use crate::interactions::instance::{Cause, Listen, SleepTag};
 use crate::interactions::{Action, CallLog, Instance, Sleep};
@@ -31,6 +32,7 @@ pub(crate) struct Inbox {
     /// The timers that have fired for the session of which this is a trial. They are not delivered.
     pub(crate) withheld: Vec<(RoleId, FiredTimer)>,
     pub(crate) signals: Vec<Signal>,
+    pub(crate) dialogues: Dialogues,
     /// By the number of the outgoing signal.
     pub(crate) receipts: BTreeMap<u64, Receipt>,
     /// The number of the last signal that the session has seen.

@@ -73,15 +73,15 @@ def test_an_external_role_answers_or_misses_its_deadline(cluster, client, job):
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (score("widen = true"), "`widen` does not apply to an app"),
-        (score("checkpoint_every = 5"), 'write checkpoint_every = "10s"'),
+        (score('strategy = "one-for-one"'), "hint: remove `strategy`"),
+        (score('strategy = "rest-for-one"'), "hint: remove `strategy`"),
         (score('checkpoint_every = "5"'), "or a duration"),
-        (score(reader="standby = 1"), "[roles.reader]: `standby` does not apply"),
+        (score(reader='agent = "a"\nplace.label = "b"'), "[roles.reader]: `agent` pins"),
         (score(reader='mode = "stateless"'), 'write mode = "replay"'),
         (score().replace("roles.writer", "roles.sink"), "has no role `sink`"),
     ],
 )
-def test_a_key_without_effect_is_rejected(job, text, message):
+def test_a_setting_that_cannot_work_is_rejected(job, text, message):
     assert rekindle(job, score(), "protocol", "check").returncode == 0
     for command in (["protocol", "check"], ["run"]):
         run = rekindle(job, text, *command)

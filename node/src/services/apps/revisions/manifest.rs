@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
 use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
 use rekindle_statemachine::apps::rollback::Policy;
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::limits::KEEP_MS;
 use rekindle_statemachine::shared::Shared;
 use rekindle_statemachine::spec::{ProcessLimits, Secret};
@@ -23,7 +24,8 @@ use crate::services::authorization::Caller;
 use crate::services::cluster::{ClusterService, CompiledNetwork};
 
 /// The keys that describe one protocol. Workflows do not inherit them.
-const PROTOCOL_KEYS: [&str; 5] = ["protocol", "protocol_text", "global_protocol", "roles", "result_role"];
+const PROTOCOL_KEYS: [&str; 6] =
+    ["protocol", "protocol_text", "module_paths", "global_protocol", "roles", "result_role"];
 /// The keys that apply to the app as a whole.
 const APP_KEYS: [&str; 4] = ["schedules", "max_concurrent", "env_files", "build"];
 
@@ -40,6 +42,9 @@ struct Manifest {
     protocol: Option<String>,
     /// The text of `protocol`, if that is a source file of the app.
     protocol_text: Option<String>,
+    /// The directories in which imported modules are looked up.
+    #[serde(default)]
+    module_paths: Vec<String>,
     global_protocol: Option<String>,
     #[serde(default)]
     command: Vec<String>,
@@ -55,6 +60,9 @@ struct Manifest {
     limits: BTreeMap<String, Limit>,
     max_queued: Option<u64>,
     max_restarts: Option<u32>,
+    #[serde(default)]
+    widen: bool,
+    strategy: Option<Strategy>,
     evict_after_ms: Option<u64>,
     abort_timeout_ms: Option<u64>,
     stall_timeout_ms: Option<u64>,
@@ -137,6 +145,13 @@ enum Commit {
 }
 
 #[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Strategy {
+    Protocol,
+    AllForOne,
+}
+
+#[derive(Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum OnOrphan {
     Pause,
@@ -176,6 +191,20 @@ enum Overlap {
 pub(crate) enum Coverage<'a> {
     Whole,
     Roles(&'a BTreeSet<String>),
+}
+
+/// The version of the code in a request to deploy. A directory has none, because its content may change.
+pub(crate) fn version(cluster: &ClusterService, request: &v1::DeployRequest) -> String {
+    let needs_name = request.version.is_empty() && !request.bundle.is_empty();
+    if needs_name && cluster.replica.state().level().has(Feature::Releases) {
+        return digest_name(&request.bundle);
+    }
+    request.version.clone()
+}
+
+/// The name of code that has no version.
+pub(crate) fn digest_name(code: &[u8]) -> String {
+    format!("code-{}", &blake3::hash(code).to_hex()[..12])
 }
 
 pub(crate) async fn revision(
@@ -382,7 +411,8 @@ fn compile_locally(
     let parts = Parts::parse(manifest)?;
     let compile = |manifest: &Manifest| {
         let Some(mut source) = manifest.source(&[], BTreeMap::new()) else { return Ok(None) };
-        let program = load(&source.main, &[], &mut |path| source.files.get(path).cloned().or_else(|| read(path)))?;
+        let program =
+            load(&source.main, &source.include, &mut |path| source.files.get(path).cloned().or_else(|| read(path)))?;
         source.files = program.sources().iter().map(|file| (file.path.clone(), file.text.clone())).collect();
         let program = program.with_external(manifest.external());
         let (name, declared) = (source.global_protocol.as_deref(), manifest.declared());
@@ -397,7 +427,7 @@ impl Manifest {
         let main = self.protocol.clone()?;
         files.extend(self.protocol_text.clone().map(|text| (main.clone(), text)));
         let global_protocol = self.global_protocol.clone().filter(|name| !name.is_empty());
-        Some(ProtocolSource { main, include: include.to_vec(), files, global_protocol })
+        Some(ProtocolSource { main, include: [include, &self.module_paths].concat(), files, global_protocol })
     }
 
     fn external(&self) -> Vec<String> {
@@ -484,6 +514,8 @@ impl Manifest {
             max_concurrent,
             max_queued: self.max_queued.unwrap_or(100_000),
             max_restarts: self.max_restarts.unwrap_or(7),
+            widens: self.widen,
+            restarts_all: self.strategy == Some(Strategy::AllForOne),
             evict_after_ms: Some(self.evict_after_ms.unwrap_or(1_000)).filter(|ms| *ms > 0),
             abort_timeout_ms: self.abort_timeout_ms.unwrap_or(30_000),
             durable_messages: self.durable_messages,

@@ -15,7 +15,7 @@ use rekindle_statemachine::apps::session::{Binding, SessionHead};
 use rekindle_statemachine::apps::spread::{self, Place, Seat, Share};
 use rekindle_statemachine::ids::{AgentId, SessionId, SessionSecret};
 
-use super::spreading::{Target, distribute, subtract};
+use super::spreading::{Target, distribute, has_label, subtract};
 use crate::state::app_hub::Offer;
 
 pub(crate) struct Placement<'a> {
@@ -67,7 +67,9 @@ impl Candidate {
 
     /// Whether the agent has all labels that these roles require. An agent that accepts every demand also matches every label.
     fn has_labels(&self, state: &StateMachine, roles: &[RoleSettings]) -> bool {
-        let has = |label| state.agent(&self.offer.host.agent).is_some_and(|agent| agent.traits.labels.contains(label));
+        let name = &self.offer.host.agent;
+        let has =
+            |label: &String| state.agent(name).is_some_and(|agent| has_label(&name.0, &agent.traits.labels, label));
         self.offer.resources.is_none() || roles.iter().flat_map(|role| &role.labels).all(has)
     }
 }
@@ -185,7 +187,12 @@ impl<'a> Placement<'a> {
             let is_able = state.accepts(host, &session.id) && session.placement.may_delegate_to(host);
             let Some(agent) = state.agent(&host.agent).filter(|_| is_able) else { continue };
             let load = candidate.load + state.app_index().delegations(host);
-            targets.push(Target { labels: &agent.traits.labels, free: candidate.free(state).cloned(), load });
+            targets.push(Target {
+                name: host.agent.0.clone(),
+                labels: &agent.traits.labels,
+                free: candidate.free(state).cloned(),
+                load,
+            });
             agents.push((candidate, &agent.address));
         }
         let target_of = |host: &Host| agents.iter().position(|(candidate, _)| candidate.offer.host == *host);

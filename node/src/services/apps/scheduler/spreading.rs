@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::spread::{OVER_HOSTS, Seat};
 /// An agent that may take seats.
 #[derive(Clone)]
 pub(crate) struct Target<'a> {
+    pub(crate) name: String,
     pub(crate) labels: &'a BTreeSet<String>,
     /// The agent's free resources; `None` if it accepts every demand and matches every label.
     pub(crate) free: Option<Resources>,
@@ -20,10 +21,15 @@ pub(crate) struct Target<'a> {
 /// A seat, with the index of its target if it has one.
 pub(crate) type Seating<'a> = (Seat, &'a RoleSettings, Option<usize>);
 
+/// Whether an agent has a label. Besides those that it declares, it has `agent=NAME`.
+pub(super) fn has_label(agent: &str, declared: &BTreeSet<String>, label: &str) -> bool {
+    declared.contains(label) || label.strip_prefix("agent=") == Some(agent)
+}
+
 impl Target<'_> {
     fn fits(&self, role: &RoleSettings) -> bool {
         self.free.as_ref().is_none_or(|free| {
-            role.labels.is_subset(self.labels)
+            role.labels.iter().all(|label| has_label(&self.name, self.labels, label))
                 && role.resources.iter().all(|(name, count)| free.get(name) >= Some(count))
         })
     }
@@ -162,6 +168,7 @@ mod tests {
     fn chosen(agents: &[(u32, &str)], label: &str, seats: &[(u16, u16, &RoleSettings)]) -> Vec<Option<usize>> {
         let all: Vec<_> = agents.iter().map(|(_, text)| labels(text)).collect();
         let target = |((gpus, _), labels): (&(u32, &str), _)| Target {
+            name: String::new(),
             labels,
             free: Some([("gpu".to_owned(), *gpus)].into()),
             load: 0,
@@ -196,7 +203,12 @@ mod tests {
     #[test]
     fn a_seat_goes_to_the_agent_that_it_prefers_if_it_fits_there() {
         let (none, trainer) = (labels(""), role("trainer", 1, ""));
-        let target = |gpus| Target { labels: &none, free: Some([("gpu".to_owned(), gpus)].into()), load: 0 };
+        let target = |gpus| Target {
+            name: String::new(),
+            labels: &none,
+            free: Some([("gpu".to_owned(), gpus)].into()),
+            load: 0,
+        };
         let open = [0, 1, 2].map(|id| (Seat { role: RoleId(id), copy: 0 }, &trainer, Some(1)));
         let chosen = distribute(&[target(3), target(2)], "host", &[], &open);
         assert_eq!(chosen.into_iter().map(|(_, _, target)| target).collect::<Vec<_>>(), [Some(1), Some(1), Some(0)]);
