@@ -39,7 +39,7 @@ pub struct Peer {
 impl Peer {
     /// Whether it belongs to the user who runs the server at `server`.
     pub fn is_owner(&self, server: SocketAddr) -> bool {
-        *self.is_owner.get_or_init(|| owner::is_from_owner(self.address, server))
+        *self.is_owner.get_or_init(|| matches!(owner::is_from_owner(self.address, server), Ok(Some(true))))
     }
 }
 

@@ -1,5 +1,6 @@
 //! A server on loopback without a secret admits only the user who runs it.
 
+use std::io;
 use std::net::SocketAddr;
 
 use rekindle_os::extensions::{connection_owner, knows_connection_owners};
@@ -16,7 +17,10 @@ pub fn is_enforceable(address: SocketAddr) -> bool {
 }
 
 /// Whether the local connection from `from` to `to` belongs to this process's user, or to root, which has full access anyway.
-pub fn is_from_owner(from: SocketAddr, to: SocketAddr) -> bool {
-    knows_connection_owners()
-        && connection_owner(from, to).is_some_and(|user| [0, rekindle_os::user_id()].contains(&user))
+/// `None` if the client has already closed it, so that it belongs to no user.
+pub fn is_from_owner(from: SocketAddr, to: SocketAddr) -> io::Result<Option<bool>> {
+    if !knows_connection_owners() {
+        return Ok(Some(false));
+    }
+    Ok(connection_owner(from, to)?.map(|user| [0, rekindle_os::user_id()].contains(&user)))
 }

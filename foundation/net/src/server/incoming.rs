@@ -99,8 +99,8 @@ enum AcceptFailure {
 impl Acceptor {
     async fn next(&mut self) -> Connection {
         loop {
-            match self.listener.accept().await {
-                Ok((stream, from)) => {
+            match self.accept().await {
+                Ok((stream, is_foreign)) => {
                     let cut = self.stop.child_token();
                     if let Some((slot, evicted)) = self.slots.take(cut.clone()) {
                         self.on_accepted();
@@ -109,8 +109,6 @@ impl Acceptor {
                                 "the connection limit is reached: unauthenticated connections are closed first"
                             );
                         }
-                        let is_foreign = self.bounds.is_owner_only
-                            && !stream.local_addr().is_ok_and(|to| owner::is_from_owner(from, to));
                         return Connection { is_foreign, ..Connection::new(stream, slot, self.bounds.handshake, cut) };
                     }
                     drop(stream);
@@ -123,6 +121,16 @@ impl Acceptor {
                 Err(error) => self.wait(AcceptFailure::System, error.to_string()).await,
             }
         }
+    }
+
+    /// The next connection, and whether its calls are refused as those of another user.
+    async fn accept(&mut self) -> io::Result<(TcpStream, bool)> {
+        let (stream, from) = self.listener.accept().await?;
+        if !self.bounds.is_owner_only {
+            return Ok((stream, false));
+        }
+        let is_owner = owner::is_from_owner(from, stream.local_addr()?)?.ok_or(io::ErrorKind::ConnectionAborted)?;
+        Ok((stream, !is_owner))
     }
 
     async fn wait(&mut self, failure: AcceptFailure, why: String) {

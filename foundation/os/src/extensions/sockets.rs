@@ -2,6 +2,7 @@
 //!
 //! Invariant: a socket that its process has closed has no owner. The kernel reports root for it.
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::LazyLock;
 
@@ -25,19 +26,22 @@ pub fn knows_connection_owners() -> bool {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok()?;
             let to = listener.local_addr().ok()?;
             let stream = TcpStream::connect(to).ok()?;
-            connection_owner(stream.local_addr().ok()?, to)
+            connection_owner(stream.local_addr().ok()?, to).ok()?
         };
         std::fs::File::open(SOCKET_TABLE).is_ok() && probe() == Some(crate::user_id())
     });
     *KNOWS
 }
 
-/// The user who owns the client end of a local TCP connection.
-pub fn connection_owner(from: SocketAddr, to: SocketAddr) -> Option<u32> {
+/// The user who owns the client end of a local TCP connection, or `None` if the client has closed it.
+///
+/// # Errors
+/// The kernel cannot be asked, for example because the process has no free descriptor.
+pub fn connection_owner(from: SocketAddr, to: SocketAddr) -> io::Result<Option<u32>> {
     let [from, to] = [from, to].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
     // The lookup takes microseconds, and the table milliseconds. A kernel may lack the first.
-    let (user, inode) = look_up(from, to).or_else(|| in_tables(from, to))?;
-    (inode != 0).then_some(user)
+    let found = look_up(from, to).map_or_else(|| in_tables(from, to), |found| Ok(Some(found)))?;
+    Ok(found.filter(|(_, inode)| *inode != 0).map(|(user, _)| user))
 }
 
 /// The socket's user and inode, according to `sock_diag(7)`.
@@ -76,18 +80,25 @@ fn look_up(from: SocketAddr, to: SocketAddr) -> Option<(u32, u32)> {
 }
 
 /// The same from the tables in `/proc`. An IPv6 socket with an IPv4 connection, as gRPC opens it, is in the table of IPv6.
-fn in_tables(from: SocketAddr, to: SocketAddr) -> Option<(u32, u32)> {
+fn in_tables(from: SocketAddr, to: SocketAddr) -> io::Result<Option<(u32, u32)>> {
     let mapped = |end: SocketAddr| match end.ip() {
         IpAddr::V4(ip) => SocketAddr::new(ip.to_ipv6_mapped().into(), end.port()),
         IpAddr::V6(_) => end,
     };
-    [("", [from, to]), ("6", [from, to].map(mapped))].into_iter().find_map(|(suffix, ends)| {
-        let table = std::fs::read_to_string(format!("{SOCKET_TABLE}{suffix}")).ok()?;
+    for (suffix, ends) in [("", [from, to]), ("6", [from, to].map(mapped))] {
+        let table = match std::fs::read_to_string(format!("{SOCKET_TABLE}{suffix}")) {
+            // A kernel without IPv6 lacks that table.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            table => table?,
+        };
         let ends = ends.map(table_address);
         let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        let line = lines.find(|fields| fields.get(1..3).is_some_and(|listed| listed == ends))?;
-        line.get(7)?.parse().ok().zip(line.get(9)?.parse().ok())
-    })
+        if let Some(line) = lines.find(|fields| fields.get(1..3).is_some_and(|listed| listed == ends)) {
+            let number = |index: usize| line.get(index)?.parse().ok();
+            return Ok(number(7).zip(number(9)));
+        }
+    }
+    Ok(None)
 }
 
 /// Native-endian 32-bit words in hexadecimal, then the port.
@@ -118,10 +129,11 @@ mod tests {
             let to = listener.local_addr().expect("an address");
             let Ok(client) = TcpStream::connect((host, to.port())) else { continue };
             let (_server, from) = listener.accept().expect("connected");
-            assert_eq!(connection_owner(from, to), Some(crate::user_id()), "{host}");
-            assert_eq!(connection_owner(to, to), None);
+            let owner = |from| connection_owner(from, to).expect("a lookup");
+            assert_eq!(owner(from), Some(crate::user_id()), "{host}");
+            assert_eq!(owner(to), None);
             drop(client);
-            assert_eq!(connection_owner(from, to), None, "{host}");
+            assert_eq!(owner(from), None, "{host}");
         }
     }
 }

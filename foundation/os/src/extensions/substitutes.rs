@@ -3,7 +3,6 @@
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::os::unix::net;
 use std::path::{Path, PathBuf};
 
 use rustix::net::{RecvFlags, SendFlags};
@@ -17,10 +16,6 @@ pub const SEND_FLAGS: SendFlags = SendFlags::empty();
 /// After an upgrade, this starts the new executable.
 pub fn executable() -> PathBuf {
     std::env::current_exe().unwrap_or_else(|_| "rekindle".into())
-}
-
-pub fn abstract_address(_name: &str) -> io::Result<net::SocketAddr> {
-    Err(ErrorKind::Unsupported.into())
 }
 
 pub fn sync_file_system(_directory: &Path) -> io::Result<()> {
@@ -52,6 +47,6 @@ pub fn knows_connection_owners() -> bool {
     false
 }
 
-pub fn connection_owner(_from: SocketAddr, _to: SocketAddr) -> Option<u32> {
-    None
+pub fn connection_owner(_from: SocketAddr, _to: SocketAddr) -> std::io::Result<Option<u32>> {
+    Err(std::io::ErrorKind::Unsupported.into())
 }
