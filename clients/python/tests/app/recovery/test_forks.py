@@ -97,7 +97,7 @@ def test_a_fork_undoes_nothing_of_its_original_but_notices_what_that_has_undone(
     assert [result(second)] == booked(tmp_path)
 
 
-def test_a_fork_reports_a_borrowed_step_that_its_original_undoes(client, tmp_path):
+def test_a_fork_pauses_when_its_original_undoes_a_borrowed_step(client, tmp_path):
     original = client.start("trips.hotel", str(tmp_path))
     first = question(original)
     fork = original.fork(step="look")
@@ -106,6 +106,8 @@ def test_a_fork_reports_a_borrowed_step_that_its_original_undoes(client, tmp_pat
     original.cancel()
     assert end(original) == "cancelled" and not booked(tmp_path)
     assert [(step.name, step.fate) for step in fork.status().orphaned_steps] == [("book", "compensated")]
+    until(lambda: fork.status().status == "paused", "the fork's pause")
+    assert "borrowed step `book`" in fork.status().reason
     fork.cancel()
     assert end(fork) == "cancelled"
 

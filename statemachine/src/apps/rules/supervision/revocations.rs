@@ -1,5 +1,5 @@
-//! Warns a running fork when the session that it was copied from compensates a step whose result the fork still uses: the step is listed
-//! among the fork's orphaned steps.
+//! Pauses an unfinished fork when the session that it was copied from compensates a step whose result the fork still uses. The step is
+//! listed among the fork's orphaned steps.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,9 @@ use crate::apps::model::{
     AffectedStep, AppCommand, AppSession, Change, Event, Fate, Record, Report, Rollbacks, Verdict,
 };
 use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::lifecycle::control;
 use crate::apps::state::Apps;
+use crate::cluster::features::Feature;
 use crate::ids::{EntryTime, Generation};
 
 /// The key of a stopping session's compensation is this, followed by the key of its step.
@@ -61,7 +63,13 @@ pub(crate) fn follow(context: &mut ApplyContext<'_>, report: &Report) {
     let forks: Vec<Generation> = own.forks.iter().copied().filter(|fork| !undone.is_empty() && is_its(fork)).collect();
     let now = context.now;
     for fork in forks {
-        drop(context.change(fork, |session, _, _| revoke(session, &undone, now)));
+        if let Ok(Some(problem)) = context.change(fork, |session, _, _| revoke(session, &undone, now))
+            && context.level.has(Feature::Holds)
+        {
+            let hint =
+                "fork the original again, which repeats the step, or resume this fork to continue without its effect";
+            drop(control::pause(context, fork, format!("{problem}\nhint: {hint}")));
+        }
     }
 }
 
@@ -79,18 +87,22 @@ fn undone_by(record: &Record) -> Vec<(RoleId, &str)> {
     }
 }
 
-fn revoke(fork: &mut AppSession, undone: &BTreeSet<(RoleId, &str)>, now: EntryTime) {
+/// Lists the borrowed steps that are undone, and describes the first.
+fn revoke(fork: &mut AppSession, undone: &BTreeSet<(RoleId, &str)>, now: EntryTime) -> Option<String> {
     if fork.lifecycle.stop.is_some() {
-        return;
+        return None;
     }
+    let mut first = None;
     let is_undone = |step: &mut AffectedStep| undone.contains(&(step.role, step.key.as_str()));
     let revoked: Vec<AffectedStep> = fork.rollbacks_mut().revocable.extract_if(.., is_undone).collect();
     for step in revoked {
         let name = if step.key.is_empty() { "(before its checkpoint)".to_owned() } else { step.name };
         let text = format!("the fork has borrowed step `{name}`, which its original has now compensated");
+        first.get_or_insert_with(|| text.clone());
         fork.log_line(step.role, "warning", text, now);
         let rollbacks = fork.rollbacks_mut();
         rollbacks.discrepancies += 1;
         rollbacks.reports.push(AffectedStep { name, fate: Fate::Compensated, ..step });
     }
+    first
 }
