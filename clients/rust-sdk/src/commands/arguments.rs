@@ -135,3 +135,36 @@ fn flags(arguments: &[OsString]) -> Result<Vec<Flag<'_>>, String> {
 fn unknown(argument: &str) -> String {
     format!("unexpected argument `{argument}`\nhint: this program is a Rekindle app, and `--help` lists its options")
 }
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    fn parse(words: &[String]) -> Result<Command, String> {
+        Command::parse(&words.iter().map(OsString::from).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn a_random_value_arrives_unchanged_or_the_error_names_its_flag() {
+        for seed in 0..1_000 {
+            let mut rng = StdRng::seed_from_u64(seed);
+            let length = rng.random_range(0..6);
+            let id: String = (0..length).filter_map(|_| ["-", "=", " ", "é", "a"].choose(&mut rng).copied()).collect();
+            let joined = vec![format!("--id={id}"), "--workflow".to_owned(), "order".to_owned()];
+            let separate = vec!["--id".to_owned(), id.clone(), "--workflow=order".to_owned()];
+            for (words, is_ambiguous) in [(joined, false), (separate, id.starts_with("--"))] {
+                match parse(&words) {
+                    Ok(Command::Run(run)) if !is_ambiguous => {
+                        assert_eq!((&run.id, run.workflow.as_deref()), (&id, Some("order")), "seed {seed}");
+                    }
+                    Err(error) if is_ambiguous => assert_eq!(error, "--id needs a value", "seed {seed}"),
+                    _ => panic!("seed {seed}: {words:?}"),
+                }
+            }
+        }
+    }
+}

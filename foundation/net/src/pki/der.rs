@@ -65,9 +65,36 @@ fn tagged(number: u64, encoded: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     use super::*;
+
+    #[test]
+    fn random_certificates_are_read_back_and_damaged_ones_cause_no_panic() {
+        let key = KeyPair::generate().expect("a key");
+        for seed in 0..200 {
+            let mut rng = StdRng::seed_from_u64(seed);
+            let count = rng.random_range(1..12);
+            let host = |_| match rng.random_range(0..3) {
+                0 => IpAddr::from(rng.random::<[u8; 4]>()).to_string(),
+                1 => IpAddr::from(rng.random::<[u8; 16]>()).to_string(),
+                _ => format!("{}.example", "n".repeat(rng.random_range(1..60))),
+            };
+            let hosts: Vec<String> = (0..count).map(host).collect();
+            let mut params = CertificateParams::new(hosts.clone()).expect("valid hosts");
+            params.not_after = date_time_ymd(rng.random_range(1976..2200), rng.random_range(1..=12), 28);
+            let mut encoded = params.self_signed(&key).expect("a certificate").der().to_vec();
+            assert_eq!(not_after(&encoded), Some(params.not_after.unix_timestamp()), "seed {seed}");
+            assert_eq!(alternative_names(&encoded), Some(hosts), "seed {seed}");
+
+            let cut = &encoded[..rng.random_range(0..200)];
+            assert_eq!((not_after(cut), alternative_names(cut)), (None, None), "seed {seed}");
+            encoded[rng.random_range(0..200)] = rng.random();
+            let _ = (not_after(&encoded), alternative_names(&encoded));
+        }
+    }
 
     #[test]
     fn hosts_and_both_encodings_of_time_are_read() {

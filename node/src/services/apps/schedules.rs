@@ -148,6 +148,10 @@ pub(super) fn session_id(app: &str, schedule: &str, at: EntryTime) -> SessionId 
 
 #[cfg(test)]
 mod tests {
+    use chrono::{Datelike, Timelike};
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
     use super::*;
 
     fn schedule(cron: &str, timezone: &str) -> Schedule {
@@ -177,6 +181,45 @@ mod tests {
         let times = times(cron, zone).expect("valid");
         let ticks = std::iter::successors(Some(at(after)), |last| times.next(*last, *last));
         ticks.skip(1).take(4).map(|tick| text(tick)[8..16].to_owned()).collect::<Vec<_>>().join(" ")
+    }
+
+    /// A list of numbers and stepped ranges from 0 to `last`, and the values that it stands for.
+    fn field(rng: &mut StdRng, last: u32) -> (String, Vec<u32>) {
+        let mut items = Vec::new();
+        let mut values = Vec::new();
+        for _ in 0..rng.random_range(1..4) {
+            let low = rng.random_range(0..=last);
+            let high = rng.random_range(low..=last);
+            let step = rng.random_range(1..5_usize);
+            items.push(if low == high { low.to_string() } else { format!("{low}-{high}/{step}") });
+            values.extend((low..=high).step_by(step));
+        }
+        (items.join(","), values)
+    }
+
+    #[test]
+    fn a_random_expression_ticks_at_exactly_its_minutes_or_is_refused_for_a_stray_space() {
+        let monday = at("2026-06-01T00:00:00Z");
+        let week: Vec<EntryTime> = (0..7 * 24 * 60).map(|minute| EntryTime(monday.0 + minute * 60_000)).collect();
+        for seed in 0..100 {
+            let mut rng = StdRng::seed_from_u64(seed);
+            let [minutes, hours, weekdays] = [59, 23, 6].map(|last| field(&mut rng, last));
+            let cron = format!("{} {}  * * {}", minutes.0, hours.0, weekdays.0);
+            let is_due = |time: &EntryTime| {
+                let time = second(*time).and_then(|it| DateTime::from_timestamp(it, 0)).expect("a time");
+                minutes.1.contains(&time.minute())
+                    && hours.1.contains(&time.hour())
+                    && weekdays.1.contains(&time.weekday().num_days_from_sunday())
+            };
+            let expected: Vec<EntryTime> = week.iter().copied().filter(is_due).take(40).collect();
+            let ticks: Vec<_> = times(&cron, "UTC").expect(&cron).since(monday).take(expected.len()).collect();
+            assert_eq!(ticks, expected, "seed {seed}: {cron}");
+            for (place, mark) in cron.match_indices([',', '-', '/']) {
+                for spaced in [place, place + mark.len()].map(|at| format!("{} {}", &cron[..at], &cron[at..])) {
+                    assert!(times(&spaced, "UTC").is_err(), "seed {seed}: {spaced}");
+                }
+            }
+        }
     }
 
     #[test]
