@@ -30,6 +30,7 @@ pub use self::state::Apps;
 pub use self::state::handles::{HeadRef, SessionRef};
 pub use self::state::index::AppIndex;
 pub use self::views::attachment;
+pub use self::views::choices;
 pub use self::views::cursors::cursors;
 pub use self::views::directive;
 pub use self::views::forks;
@@ -39,10 +40,15 @@ pub use self::views::runs;
 pub use self::views::successors;
 pub use self::views::waiting;
 
+pub mod checkpoints {
+    pub use crate::apps::model::CheckpointRequest;
+    pub use crate::apps::rules::supervision::checkpoint_requests::Checkpointing;
+}
+
 pub mod command {
     pub use crate::apps::model::{
         Action, Adoption, AppCommand, AppEffect, HistoryWrite, Move, Places, Rebind, Resolve, ResumeRepair,
-        SignalRequest, Start, StartChild, Tick,
+        SignalRequest, Start, StartChild, Tick, VersionRelease,
     };
     pub use crate::cluster::leases::Host;
     pub use crate::reply::{AppReply, Refusal};

@@ -21,6 +21,9 @@ pub(crate) struct Deploy {
     /// Drop a variable that an earlier --env has set; may be repeated. All others are kept
     #[arg(long, value_name = "NAME")]
     pub(crate) unset_env: Vec<String>,
+    /// Name this code for `rekindle app release` [default: `code-` and a digest of the upload]
+    #[arg(long, value_name = "VERSION", conflicts_with = "check")]
+    pub(crate) version: Option<String>,
     /// Deploy nothing; replay the app's unfinished sessions against the new code, without running a step, and print those that could
     /// not be upgraded. The exit status is 1 if there are any
     #[arg(long)]
@@ -32,7 +35,7 @@ pub(crate) struct Deploy {
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AppSource {
-    /// The app file (.py, .ts, .js or an executable), a Python MODULE:VARIABLE such as shop.flow:app, or a deployment file to run as an app
+    /// The app file (.py, .ts, .js or an executable), a Python MODULE:VARIABLE such as shop.flow:app, or a deployment file
     pub(crate) file: PathBuf,
     /// Environment variable for the workers; may be repeated. The cluster stores it, so keep secrets in the agent's environment
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
@@ -84,7 +87,23 @@ pub(crate) struct Dev {
 pub(crate) enum App {
     /// List the deployed apps with their revisions and schedules
     List,
-    /// List the attached workers, and the versions that have workers or sessions
+    /// Start a canary, finish a release, or roll back
+    ///
+    /// Without --share, the version gets all new sessions, and the newer versions are withdrawn. The sessions of withdrawn workers finish their
+    /// running steps, get a trial, and move. Those of uploaded code stay until `rekindle session upgrade`.
+    Release {
+        /// Name of the app
+        app: String,
+        /// A version that has workers or is deployed. With --share, it may also be a future one
+        version: String,
+        /// Give the version only this percentage of the new sessions, as a canary
+        #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(..=100))]
+        share: Option<u32>,
+        /// Release only the service that has this role
+        #[arg(long, value_name = "ROLE")]
+        role: Option<String>,
+    },
+    /// List the versions of apps with their shares of new sessions, and the attached workers
     Workers {
         /// Only those of this app
         app: Option<String>,
@@ -100,61 +119,44 @@ pub(crate) enum App {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AppStart {
     /// Start a session of this deployed app, or of its workflow APP.WORKFLOW, instead of a deployment file
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "env", "within", "blobs"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "env", "within"])]
     pub(crate) app: Option<String>,
-    /// For an app: the input, as JSON or @FILE (@- is standard input)
+    /// The input, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
     pub(crate) input: Option<String>,
-    /// For an app: wait until the session finishes or pauses, and print its result
+    /// Wait until the session finishes or pauses, and print its result
     #[arg(long, conflicts_with = "watch")]
     pub(crate) wait: bool,
-    /// For an app: a label by which `session list` finds the session; may be repeated
+    /// A label by which `session list` finds the session; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) label: Vec<(String, String)>,
-    /// For an app: start after this time
+    /// Start after this time
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_seconds, conflicts_with = "from")]
     pub(crate) delay: Option<Duration>,
-    /// For an app: sessions of one key and priority start in order, and keys take turns
+    /// Sessions of one key and priority start in order, and keys take turns
     #[arg(long, value_name = "KEY", conflicts_with = "from")]
     pub(crate) key: Option<String>,
-    /// For an app: among waiting sessions, a higher priority comes first [default: 0]
+    /// Among waiting sessions, a higher priority comes first [default: 0]
     #[arg(long, value_name = "N", allow_negative_numbers = true, conflicts_with = "from")]
     pub(crate) priority: Option<i32>,
-    /// For an app: wait for this quiet time, during which a debounced start with the same id or key replaces the input
+    /// Start in this version of the app, or with ROLE=VERSION of that role's service; may be repeated
+    #[arg(long, value_name = "VERSION", conflicts_with = "from")]
+    pub(crate) version: Vec<String>,
+    /// Wait for this quiet time, during which a debounced start with the same id or key replaces the input
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_seconds, conflicts_with = "from")]
     pub(crate) debounce: Option<Duration>,
-    /// For an app: cancel the session if it has not finished in this time, counted from the end of --delay
+    /// Cancel the session if it has not finished in this time, counted from the end of --delay
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_seconds)]
     pub(crate) session_timeout: Option<Duration>,
-    /// For an app: send this signal to the new session, or to the unfinished one that has the id
+    /// Send this signal to the new session, or to the unfinished one that has the id
     #[arg(long, value_name = "NAME=JSON", value_parser = variable, conflicts_with = "from")]
     pub(crate) signal: Option<(String, String)>,
-    /// For an app: replace a finished session that has the id, or accept an existing one whatever its input
+    /// Replace a finished session that has the id, or accept an existing one whatever its input
     #[arg(long, value_name = "WHICH", value_parser = ["finished", "existing"], conflicts_with = "from")]
     pub(crate) reuse: Option<String>,
-    /// For an app: start this workflow of the app
-    #[arg(long, value_name = "NAME")]
+    /// Start this workflow of the app
+    #[arg(long, value_name = "NAME", conflicts_with = "file")]
     pub(crate) workflow: Option<String>,
-}
-
-impl AppStart {
-    /// The first flag that is set and applies only to apps.
-    pub(crate) fn first_flag(&self) -> Option<&'static str> {
-        let flags = [
-            ("--input", self.input.is_some()),
-            ("--wait", self.wait),
-            ("--signal", self.signal.is_some()),
-            ("--reuse", self.reuse.is_some()),
-            ("--workflow", self.workflow.is_some()),
-            ("--label", !self.label.is_empty()),
-            ("--delay", self.delay.is_some()),
-            ("--key", self.key.is_some()),
-            ("--priority", self.priority.is_some()),
-            ("--debounce", self.debounce.is_some()),
-            ("--session-timeout", self.session_timeout.is_some()),
-        ];
-        flags.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag))
-    }
 }
 
 /// `session list`
@@ -169,6 +171,9 @@ pub(crate) struct SessionFilter {
     /// Only app sessions that no running workers can continue, in their own version or in the latest one
     #[arg(long)]
     pub(crate) stranded: bool,
+    /// Only sessions of this version of their app, or with ROLE=VERSION of that role's service
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) version: Option<String>,
     /// Only app sessions that are retrying a step
     #[arg(long)]
     pub(crate) retrying: bool,
@@ -247,7 +252,7 @@ pub(crate) enum AppSession {
         #[arg(long, value_name = "CURSOR", default_value_t = 0)]
         after: u64,
     },
-    /// Pause a session of an app or a deployment file until `session resume`
+    /// Pause a session until `session resume`
     #[command(mut_arg("session", id_or_filters))]
     Pause(Stop),
     /// Stop an app session at once, without cleanup or compensations
@@ -409,7 +414,7 @@ pub(crate) struct Stop {
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Why {
-    /// For an app session: the reason that the timeline and the audit log record
+    /// The reason that the timeline and the audit log record
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
 }

@@ -10,10 +10,11 @@ pub(crate) mod lint;
 pub(crate) mod mcp;
 mod protocol_check;
 pub(super) mod python;
-pub(super) mod run;
+pub(crate) mod run;
 pub(crate) mod schedules;
-pub(super) mod session;
+pub(crate) mod session;
 pub(crate) mod shared;
+pub(crate) mod test;
 mod text;
 pub(super) mod typescript;
 mod versions;
@@ -46,6 +47,11 @@ pub(crate) fn manage(command: &App, global: &Global, output: &Output) -> Result<
             output.value(&json!({"apps": apps.iter().map(views::app).collect::<Vec<_>>()}), |_| table(&apps))?;
         }
         App::Workers { app } => block_on(async { versions::list(&client(global)?, app.as_deref(), output).await })?,
+        App::Release { app, version, share, role } => {
+            let role = role.clone().unwrap_or_default();
+            let request = v1::ReleaseRequest { app: app.clone(), version: version.clone(), share: *share, role };
+            block_on(async { versions::release(&client(global)?, request, output).await })?;
+        }
         App::Delete { app } => {
             let apps = block_on(async {
                 let client = client(global)?;

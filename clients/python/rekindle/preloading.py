@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from importlib.util import find_spec
 
 from .errors import AppError
-from .source_files import _is_among_libraries
+from .source_files import is_among_libraries
 
 VARIABLE = "REKINDLE_PRELOAD"
 """Passes the names to the template, separated by commas."""
@@ -37,6 +37,6 @@ def check(modules: Iterable[str], root: str) -> None:
 
 def is_own(path: object, root: str) -> bool:
     """Whether `path` is a file or directory of the app in the directory `root`."""
-    if not isinstance(path, str) or not os.path.isabs(path) or _is_among_libraries(os.path.join(path, "")):
+    if not isinstance(path, str) or not os.path.isabs(path) or is_among_libraries(os.path.join(path, "")):
         return False
     return path.startswith((os.path.join(root, ""), os.path.join(os.path.realpath(root), "")))

@@ -33,14 +33,14 @@ def is_own(module: ModuleType | None, packages: frozenset[str] | None = None) ->
         # The cells of a notebook.
         return module is sys.modules.get("__main__")
     packages = installed if packages is None else packages
-    return not _is_among_libraries(file) or (bool(packages) and not packages.isdisjoint(_lineage(vars(module))))
+    return not is_among_libraries(file) or (bool(packages) and not packages.isdisjoint(_lineage(vars(module))))
 
 
 def claim(variables: Mapping[str, Any]) -> None:
     """Counts the package of the module with these global variables as the app's, with the rest of its distribution."""
     global installed
     file = variables.get("__file__")
-    if not (isinstance(file, str) and _is_among_libraries(file)) or file.startswith(PACKAGE_DIRECTORY):
+    if not (isinstance(file, str) and is_among_libraries(file)) or file.startswith(PACKAGE_DIRECTORY):
         return
     names = _lineage(variables)
     if installed.isdisjoint(names) and names[0] not in sys.stdlib_module_names:
@@ -114,7 +114,8 @@ def _archived_text(file: str) -> str:
     return "".join(linecache.getlines(file, next((own for own in modules if own.get("__file__") == file), None)))
 
 
-def _is_among_libraries(file: str) -> bool:
+def is_among_libraries(file: str) -> bool:
+    """Whether the file belongs to the standard library, to this SDK or to an installed package."""
     return file.startswith(_LIBRARIES) or "-packages" + os.sep in file
 
 

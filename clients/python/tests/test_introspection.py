@@ -10,7 +10,7 @@ PACKAGE = Path(__file__).parents[1] / "rekindle"
 MANUAL = Path(__file__).parents[3] / "docs/reference/python-sdk.md"
 
 ALLOWED = {
-    "syntax trees": "codecs/functions roles worker/released/hash_order worker/replay/checkpoints/loops "
+    "syntax trees": "codecs/functions roles serving/default_version worker/released/hash_order worker/replay/checkpoints/loops "
     "worker/replay/checkpoints/outlines lint/calls lint/expressions lint/frames lint/loops lint/operators "
     "lint/patterns lint/sources lint/statements worker/replay/sources/sharing worker/values/assignments worker/values/usage",
     "frames": "app serving/roles source_files workflows worker/diagnostics/debugger worker/diagnostics/watchdog "
@@ -34,6 +34,7 @@ PATCHES = {
     "worker/replay/checkpoints/progress": "getrandbits",
     "worker/replay/primitives": "asyncio.Lock",
     "worker/replay/sources/interception": "time datetime random uuid.uuid4",
+    "worker/steps/nested_limits": "ThreadPoolExecutor.submit",
 }
 # These use `setattr` or `vars` only to store data, or on objects that they have created.
 ASSIGNMENTS = (

@@ -99,6 +99,17 @@ impl StartOptions {
         self
     }
 
+    /// Starts the session, and its children in this app, in this version. Default: the current one, or a canary by its share.
+    pub fn version(self, version: impl Into<String>) -> Self {
+        self.role_version("", version)
+    }
+
+    /// Like [`version`](Self::version), for the service that has this role.
+    pub fn role_version(mut self, role: impl Into<String>, version: impl Into<String>) -> Self {
+        self.0.versions.insert(role.into(), version.into());
+        self
+    }
+
     /// Among waiting sessions, a higher one comes first. Default: 0.
     pub fn priority(mut self, priority: i32) -> Self {
         self.0.priority = priority;

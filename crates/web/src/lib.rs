@@ -14,7 +14,6 @@ mod app_session;
 pub mod connection_limit;
 mod guard;
 mod origins;
-mod recorder;
 mod responses;
 mod routes;
 mod search;
@@ -37,7 +36,6 @@ use rekindle_os::extensions::knows_connection_owners;
 use rekindle_rpc::Client;
 
 pub use self::origins::parse_origin;
-pub use self::recorder::Recorder;
 use self::responses::WebError;
 use crate::connection_limit::{LimitedListener, Peer};
 
@@ -71,11 +69,6 @@ files! {
     "/elements.js" SCRIPT "elements.js";
     "/words.js" SCRIPT "words.js";
     "/cluster.js" SCRIPT "cluster.js";
-    "/session.js" SCRIPT "session.js";
-    "/recoveries.js" SCRIPT "recoveries.js";
-    "/logs.js" SCRIPT "logs.js";
-    "/sequence.js" SCRIPT "sequence.js";
-    "/chart.js" SCRIPT "chart.js";
     "/apps/api.js" SCRIPT "apps/api.js";
     "/apps/app.js" SCRIPT "apps/app.js";
     "/apps/chart.js" SCRIPT "apps/chart.js";
@@ -87,6 +80,7 @@ files! {
     "/apps/rollbacks.js" SCRIPT "apps/rollbacks.js";
     "/apps/search.js" SCRIPT "apps/search.js";
     "/apps/services.js" SCRIPT "apps/services.js";
+    "/apps/versions.js" SCRIPT "apps/versions.js";
     "/apps/session.js" SCRIPT "apps/session.js";
     "/apps/signal.js" SCRIPT "apps/signal.js";
     "/apps/timeline.js" SCRIPT "apps/timeline.js";
@@ -133,8 +127,6 @@ pub struct Site {
     access: Access,
     /// With [`Access::OwnUser`], a request that has this key counts as that user's.
     key: Option<ClusterSecret>,
-    /// The samples of one session since its start, if it is recorded.
-    recorder: Option<Recorder>,
     /// The address on which the server listens.
     address: SocketAddr,
     origins: Arc<Vec<String>>,
@@ -142,14 +134,13 @@ pub struct Site {
 
 impl Site {
     /// Creates the state for a server on `listener`.
-    pub fn new(listener: &TcpListener, client: Client, access: Access, recorder: Option<Recorder>) -> Result<Self> {
+    pub fn new(listener: &TcpListener, client: Client, access: Access) -> Result<Self> {
         let client = client.with_timeout(REQUEST_TIMEOUT);
         Ok(Site {
             callbacks: client.clone(),
             client,
             access,
             key: None,
-            recorder,
             address: listener.local_addr()?,
             origins: Arc::default(),
         })

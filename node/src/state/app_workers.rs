@@ -133,7 +133,7 @@ impl Rollouts {
     }
 
     pub(super) fn arrive(&self, service: &Service) {
-        self.pending().retain(|(expected, _)| **expected != *service);
+        self.pending().retain(|(expected, _)| !expected.is_granted_as(service));
     }
 
     pub(crate) fn expected(&self) -> Vec<Arc<Service>> {

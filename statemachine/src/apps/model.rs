@@ -49,7 +49,7 @@ pub use self::report::{Record, Release, Report, StopNote};
 pub(crate) use self::revision::PAUSED;
 pub use self::revision::resources::Resources;
 pub use self::revision::roles::{Hosting, ProtocolSource, RoleSettings};
-pub use self::revision::rollout::Rollout;
+pub use self::revision::rollout::{Rollout, VersionRelease};
 pub use self::revision::{App, Code, LastTick, Policy, Revision, RevisionId, RevisionSpec, Schedule, Workflow};
 pub(crate) use self::rollback::HeldReply;
 pub use self::rollback::{
@@ -58,7 +58,7 @@ pub use self::rollback::{
 };
 pub use self::saved::Saved;
 pub use self::session::activity::{Activity, BranchSummary, Deaths, Log};
-pub use self::session::binding::{Binding, Pin};
+pub use self::session::binding::{Binding, Choice, Floor, Pin};
 pub(crate) use self::session::flow::{BucketId, Deficit, FlowState, Remnant};
 pub use self::session::flow::{Debounce, Flow, SessionFlow};
 pub use self::session::lifecycle::{Lifecycle, Phase, Retry, Status};
@@ -66,7 +66,9 @@ pub(crate) use self::session::lifecycle::{Pause, Stop};
 pub(crate) use self::session::offloaded::OffloadedSession;
 pub use self::session::offloaded::{OffloadedPast, RecordId, SessionRecord};
 pub use self::session::past::{AnyPast, Past, PastChange};
-pub use self::session::placement::{Delegation, DelegationId, Layout, OVER_HOSTS, Placement, Relocations, Seat, Share};
+pub use self::session::placement::{
+    CheckpointRequest, Delegation, DelegationId, Layout, OVER_HOSTS, Placement, Relocations, Seat, Share,
+};
 pub use self::session::steps::{Reruns, StepSummary};
 pub use self::session::timeline::{Entry, Timeline};
 pub use self::session::trace::TraceContext;

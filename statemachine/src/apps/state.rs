@@ -18,8 +18,8 @@ use self::handles::HeadRef;
 use crate::apps::history::{History, delete_details};
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::{
-    App, AppClock, AppSession, FlowState, HistoryWrite, OffloadedPast, Past, Pin, Revision, RevisionId, RevisionSpec,
-    Rollout, SessionHead, limits,
+    App, AppClock, AppSession, Choice, FlowState, HistoryWrite, OffloadedPast, Past, Pin, Revision, RevisionId,
+    RevisionSpec, Rollout, SessionHead, limits,
 };
 use crate::cluster::leases::Host;
 use crate::ids::{Generation, SessionId};
@@ -88,6 +88,14 @@ impl Apps {
                     latest.spec.is_attached() || (current < *id && !revision.spec.is_from_run())
                 })
         })
+    }
+
+    /// Whether new sessions may start in a revision without naming it: it is its app's latest, or has the version of a canary.
+    pub fn takes_sessions(&self, id: RevisionId) -> bool {
+        let Some(revision) = self.revision(id) else { return false };
+        let Some((latest, _)) = self.latest(&revision.spec.app) else { return false };
+        let canary = self.rollout(&revision.spec.app).and_then(|it| it.canary(&revision.spec.leading_roles()));
+        latest == id || canary.is_some_and(|(version, _)| version.name == revision.version())
     }
 
     /// The revision that new sessions of an app use.
@@ -259,15 +267,40 @@ impl Apps {
         Ok((id, if spec.workflows.is_empty() { spec } else { spec.choose(workflow)? }))
     }
 
-    /// Like [`Apps::resolve`], but the revision of a pin comes first while its call lasts, and last afterwards.
-    pub fn resolve_for(&self, name: &str, pin: Option<&Pin>) -> Result<(RevisionId, &Arc<RevisionSpec>), Refusal> {
+    /// Like [`Apps::resolve`], but a chosen revision comes first. So does that of a pin while its call lasts, and it comes last afterwards.
+    pub fn resolve_for(
+        &self,
+        name: &str,
+        pin: Option<&Pin>,
+        choice: Option<&Choice>,
+    ) -> Result<(RevisionId, &Arc<RevisionSpec>), Refusal> {
+        if let Some(chosen) = choice.filter(|_| pin.is_none()).and_then(|choice| self.resolve_in(choice.revision, name))
+        {
+            return Ok(chosen);
+        }
         match pin.and_then(|pin| self.resolve_in(pin.revision?, name)) {
             Some(own) if pin.is_some_and(|pin| pin.is_held) => Ok(own),
             own => self.resolve(name).or_else(|refusal| own.ok_or(refusal)),
         }
     }
 
-    fn resolve_in(&self, id: RevisionId, name: &str) -> Option<(RevisionId, &Arc<RevisionSpec>)> {
+    /// The choice that a parent passes on to a child in its app, as far as those versions are still in service.
+    pub fn choice_for_child(&self, parent: &SessionHead) -> Option<Box<Choice>> {
+        let own = self.revision(parent.revision).filter(|_| parent.binding.is_chosen)?;
+        let (current, _) = self.latest(&own.spec.app)?;
+        let is_in_service = |version: &str, roles| {
+            self.rollout(&own.spec.app).is_none_or(|rollout| {
+                !(rollout.is_withdrawn(version, &roles)
+                    || (own.spec.is_attached() && rollout.has_left(version, &roles)))
+            })
+        };
+        let mut versions = parent.binding.versions.clone();
+        versions.retain(|role, version| is_in_service(version, [role.clone()].into()));
+        let revision = if is_in_service(&own.version(), own.spec.leading_roles()) { parent.revision } else { current };
+        Some(Box::new(Choice { revision, versions }))
+    }
+
+    pub(crate) fn resolve_in(&self, id: RevisionId, name: &str) -> Option<(RevisionId, &Arc<RevisionSpec>)> {
         let spec = &self.revision(id)?.spec;
         self.latest(&spec.app)?;
         let workflow = match name.strip_prefix(&spec.app)? {

@@ -2,6 +2,7 @@
 
 pub mod attachment;
 pub(crate) mod audit;
+pub mod choices;
 pub(crate) mod cursors;
 mod deadlines;
 pub mod directive;

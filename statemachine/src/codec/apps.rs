@@ -11,7 +11,7 @@ use crate::apps::model::revision::attached::Service;
 use crate::apps::model::{
     Action, Activity, App, AppCommand, AppSession, Change, ChildRequest, Children, Death, Decision, Event, Fate, Form,
     LastTick, Lifecycle, Move, Note, Past, Placement, Record, Recovery, ReplayNote, RevisionSpec, Rewind, RoleSettings,
-    Saved, Signals, Start, Workflow, read_bytes, write_bytes,
+    Rollback, Saved, Signals, Start, Workflow, read_bytes, write_bytes,
 };
 use crate::apps::views::directive::Assignment;
 use crate::cluster::features::Feature;
@@ -26,7 +26,8 @@ layout! {
         pools, omits_arguments, max_concurrent_per_key, env_files if is_set, build if is_set, limits, apps,
         pauses_on_orphan if is_set, claim_timeout_ms if is_set, kept_checkpoints if is_set, recovery_table if is_set,
         attached if is_set, confines_children if is_set, sessions if is_set,
-        is_pipelined if is_set, takeover_ms if is_set, keeps_no_checkpoints if is_set;
+        is_pipelined if is_set, takeover_ms if is_set, keeps_no_checkpoints if is_set, widens if is_set,
+        restarts_all if is_set, version if is_set;
 }
 
 layout! {
@@ -37,12 +38,14 @@ layout! {
 
 layout! {
     Start: app, id, input, timeout_ms, delay_ms, labels, seed, host, network;
-    extension: signal, reuses_finished, trace, flow, debounce, apps, pin if is_set, sessions if is_set;
+    extension: signal, reuses_finished, trace, flow, debounce, apps, pin if is_set, sessions if is_set,
+        choice if is_set;
 }
 
 layout! {
     Service: app, version, roles, manifest, machines, consents;
-    extension: run, limits, rank, candidate if is_set;
+    extension: run, limits, rank, candidate if is_set, code if is_set, age if is_set, is_withdrawn if is_set,
+        superseded if is_set;
 }
 
 layout! {
@@ -72,7 +75,7 @@ layout! {
 layout! {
     Summary: id, generation, app, revision, status, reason, started, finished, labels, agent;
     extension: workflow, flow if is_set, orphans if is_set, resolutions if is_set, provenance if is_set,
-        erased_blobs if is_set, erased_at if is_set;
+        erased_blobs if is_set, erased_at if is_set, versions if is_set;
 }
 
 layout! {
@@ -88,14 +91,14 @@ layout! {
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
         traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set, binding if is_set,
         deaths if is_set, grants if is_set, posts if is_set, provenance if is_set, has_unchecked_past if is_set,
-        holds if is_set;
+        holds if is_set, checkpoint if is_set;
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, labels, provenance, apps, steps,
         timers, flow, traces, version, bytes, spilled_bytes, binding,
         outgoing_signals: posts, has_unchecked_past,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause, holds },
-        placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants },
+        placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants, checkpoint },
         signals: Signals { buffered: signals, count: signalled, inbox, successor },
         children: Children { parent, unfinished: children, refused: refused_children, dropped: dropped_children },
         past: Past {
@@ -160,7 +163,11 @@ const LEVEL_12: &[(Feature, Uses)] = &[
     (Feature::Holds, |command| matches!(command, AppCommand::Rewind(request) if request.rewind.uses_holds())),
     (Feature::ExplicitChoices, AppCommand::uses_explicit_choices),
     (Feature::KeptKeys, AppCommand::uses_kept_keys),
+    (Feature::Imports, AppCommand::uses_imports),
     (Feature::UntakenResults, AppCommand::uses_untaken_results),
+    (Feature::Widening, AppCommand::uses_widening),
+    (Feature::CheckpointRequests, AppCommand::uses_checkpoint_requests),
+    (Feature::Releases, AppCommand::uses_releases),
 ];
 
 /// The same for level 11.
@@ -181,14 +188,50 @@ impl AppCommand {
         matches!(self, AppCommand::Report(report) if report.records.iter().any(is_such))
     }
 
+    fn uses_widening(&self) -> bool {
+        match self {
+            AppCommand::Deploy(spec) => spec.uses_widening(),
+            AppCommand::Restore(restore) => {
+                restore.saved.rollbacks.iter().flat_map(|it| &it.history).any(Rollback::is_widened)
+            }
+            command => {
+                command.reports_change(|change| matches!(change, Change::Cut { rollback, .. } if rollback.is_widened()))
+            }
+        }
+    }
+
+    fn uses_checkpoint_requests(&self) -> bool {
+        match self {
+            AppCommand::Report(report) => report.records.iter().any(|it| matches!(it, Record::Checkpointing { .. })),
+            command => matches!(command, AppCommand::Checkpoint { .. }),
+        }
+    }
+
+    fn uses_releases(&self) -> bool {
+        match self {
+            AppCommand::Deploy(spec) => !spec.version.is_empty(),
+            AppCommand::Start(start) => start.choice.is_some(),
+            AppCommand::Rollout(_, rollout) => rollout.uses_releases(),
+            command => matches!(command, AppCommand::Release(_)),
+        }
+    }
+
     fn uses_kept_keys(&self) -> bool {
         match self {
             AppCommand::Restore(restore) => restore.saved.rollbacks.as_ref().is_some_and(|it| it.uses_kept_keys()),
             command => command.reports_change(|change| match change {
                 Change::Call { call, .. } => call.offer.is_some(),
+                Change::Ledger(Decision::Assess { note, .. }) => {
+                    matches!(note, crate::apps::rollback::ledger::DoubtNote::Offer { .. })
+                }
                 change => matches!(change, Change::Ledger(Decision::Offer { .. })),
             }),
         }
+    }
+
+    fn uses_imports(&self) -> bool {
+        let AppCommand::Restore(restore) = self else { return false };
+        restore.saved.rollbacks.as_ref().is_some_and(|ledger| !ledger.imported_answers.is_empty())
     }
 
     fn uses_untaken_results(&self) -> bool {

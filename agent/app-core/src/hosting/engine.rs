@@ -333,8 +333,13 @@ impl Engine {
         self.host.attached.absences.extend_lease(until, now);
     }
 
-    /// Changes which new instances an attached worker gets.
+    /// Changes which new instances an attached worker gets. If its version is withdrawn, its sessions start no further step here.
     pub fn grant_worker(&mut self, process: ProcessId, grant: WorkerGrant) {
+        let Host { instances, sessions, dirty, .. } = &mut self.host;
+        for placed in instances.values().filter(|placed| grant.service.is_withdrawn && placed.process == process) {
+            sessions.entry(placed.session).and_modify(|hosted| hosted.session.depart());
+            dirty.insert(placed.session);
+        }
         self.host.attached.workers.entry(process).and_modify(|worker| worker.grant = grant);
         self.host.attached.check_soon();
     }

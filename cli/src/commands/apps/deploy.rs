@@ -36,14 +36,16 @@ pub(crate) fn run(args: &Deploy, global: &Global, output: &Output) -> Result<Exi
             let checked = with_bundle(&app, async |request| check(&client, request).await).await?;
             return report_check(&checked, args.strict, output);
         }
-        let deployed = with_bundle(&app, async |request| upload(&client, request).await).await?;
-        let value = json!({"app": deployed.app, "revision": deployed.revision, "created": deployed.created});
+        let named = |request| v1::DeployRequest { version: args.version.clone().unwrap_or_default(), ..request };
+        let deployed = with_bundle(&app, async |request| upload(&client, named(request)).await).await?;
+        let v1::DeployReply { revision, created, version, .. } = &deployed;
+        let value = json!({"app": deployed.app, "revision": revision, "created": created, "version": version});
         output.value(&value, |_| text::deployed(&deployed))?;
         Ok(ExitCode::SUCCESS)
     })
 }
 
-async fn with_bundle<T>(app: &AppFile, send: impl AsyncFn(v1::DeployRequest) -> Result<T>) -> Result<T> {
+pub(super) async fn with_bundle<T>(app: &AppFile, send: impl AsyncFn(v1::DeployRequest) -> Result<T>) -> Result<T> {
     match send(pack(app, BLOB_BYTES)?).await {
         // The second attempt leaves out large executables, or fails with the names of the largest files.
         Err(error) if lacks_store(&error) => {

@@ -23,7 +23,9 @@ pub(super) fn time(ms: u64) -> String {
 
 pub(super) fn deployed(reply: &v1::DeployReply) -> String {
     let (app, revision) = (shown(&reply.app), reply.revision);
-    if reply.created {
+    if reply.created && !reply.version.is_empty() {
+        format!("deployed {app}, revision {revision}, as version {}", shown(&reply.version))
+    } else if reply.created {
         format!("deployed {app}, revision {revision}")
     } else {
         format!("{app} is unchanged at revision {revision}")

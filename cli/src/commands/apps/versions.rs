@@ -1,12 +1,45 @@
-//! `rekindle app workers`, and the services that have yet to release a protocol.
+//! `rekindle app workers` and `app release`, and the services that have yet to release a protocol.
 
 use anyhow::Result;
 use rekindle_console::apps::{verdicts, views};
 use rekindle_console::terminal::output::{Output, shown, tabulate};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_statemachine::apps::revision::unknown_app;
 use serde_json::json;
+
+const SHARE_COLUMNS: [&str; 5] = ["APP", "VERSION", "ROLES", "STATE", "NEW SESSIONS"];
+
+pub(super) async fn release(client: &Client, request: v1::ReleaseRequest, output: &Output) -> Result<()> {
+    let name = request.app.clone();
+    client.release(request).await?;
+    let apps = client.list_apps().await?;
+    let app = apps.iter().find(|app| app.name == name).ok_or_else(|| unknown_app(&name))?;
+    output.value(&views::app(app), |_| tabulate(&SHARE_COLUMNS, shares(app)))?;
+    let is_uploaded = app.revisions.iter().all(|revision| revision.version.is_empty());
+    let withdrawn = app.versions.iter().filter(|version| version.state() == v1::VersionState::Withdrawn);
+    for version in withdrawn.filter(|_| is_uploaded && app.revisions.len() > 1) {
+        say(&format!(
+            "hint: sessions keep their uploaded code; `rekindle session upgrade --app {} --version {}` moves them",
+            shown(&name),
+            shown(&version.name)
+        ));
+    }
+    Ok(())
+}
+
+fn shares(app: &v1::AppInfo) -> impl Iterator<Item = Vec<String>> {
+    app.versions.iter().map(|version| {
+        vec![
+            app.name.clone(),
+            version.name.clone(),
+            if version.roles.is_empty() { "all".to_owned() } else { version.roles.join(", ") },
+            views::version_state(version).to_owned(),
+            format!("{}%", version.share),
+        ]
+    })
+}
 
 pub(super) async fn list(client: &Client, only: Option<&str>, output: &Output) -> Result<()> {
     let mut apps = client.list_apps().await?;
@@ -14,7 +47,8 @@ pub(super) async fn list(client: &Client, only: Option<&str>, output: &Output) -
     if let Some(name) = only.filter(|_| apps.is_empty()) {
         return Err(unknown_app(name).into());
     }
-    apps.retain(|app| !app.workers.is_empty() || app.revisions.iter().any(|revision| !revision.version.is_empty()));
+    let is_attached = |app: &v1::AppInfo| app.revisions.iter().any(|revision| !revision.version.is_empty());
+    apps.retain(|app| !app.workers.is_empty() || is_attached(app) || only.is_some());
     output.value(&json!({"apps": apps.iter().map(views::app).collect::<Vec<_>>()}), |_| {
         if apps.is_empty() {
             return "no app has attached workers".to_owned();
@@ -27,7 +61,11 @@ pub(super) async fn list(client: &Client, only: Option<&str>, output: &Output) -
             &["APP", "WORKER", "VERSION", "ROLES", "REVISIONS", "AGENTS", "STATUS"],
             apps.iter().flat_map(workers),
         );
-        let mut text = format!("{}\n\n{}", versions.trim_end(), workers.trim_end());
+        let shares = tabulate(&SHARE_COLUMNS, apps.iter().flat_map(shares));
+        let mut text = format!("{}\n\n{}", shares.trim_end(), versions.trim_end());
+        if apps.iter().any(|app| !app.workers.is_empty() || is_attached(app)) {
+            text += &format!("\n\n{}", workers.trim_end());
+        }
         for app in &apps {
             for release in app.releases.iter().filter(|release| !release.released) {
                 text += &format!("\napp {}: {}", shown(&app.name), verdicts::release_text(release));

@@ -173,6 +173,7 @@ class AsyncClient(_BaseClient):
         key: object = None,
         priority: int = 0,
         debounce: Duration | None = None,
+        version: str | Mapping[str, str] | None = None,
     ) -> AsyncHandle:
         """Starts a session, or returns the one that already has this id and input, running or finished.
 
@@ -192,6 +193,8 @@ class AsyncClient(_BaseClient):
             priority: Among waiting sessions, a higher one comes first.
             debounce: The session waits until this time has passed without another debounced start with its key or id.
                 Such a start replaces the input and options, and returns the waiting session.
+            version: The version in which the session and its children in this app start, or one for each role's service, as in
+                `{"billing": "7"}`. Default: the current one, or a canary by its share.
 
         Raises:
             UnknownApp: The app is not deployed, or has no such workflow.
@@ -201,6 +204,8 @@ class AsyncClient(_BaseClient):
         """
         request = messages.start(app, input, id, sizes, timeout, delay, labels, signal, reuse, key, priority, debounce)
         request.run_registration = self._run_registration
+        if version is not None:
+            request.versions.update(messages.versions(version))
         annotation = messages.result_type(app)
         try:
             reply = await self._call(Attempts(self._router), "Start", request)
@@ -229,13 +234,16 @@ class AsyncClient(_BaseClient):
         orphaned: bool = False,
         ended_since: datetime | Duration | None = None,
         ended_until: datetime | Duration | None = None,
+        version: str | None = None,
     ) -> Items[SessionInfo]:
         """Yields the sessions that match all filters, newest first.
 
         The sessions have started at or after `since`, and before `until`. Each is a time or an age. `orphaned` selects those
-        with unresolved orphaned steps. `ended_since` and `ended_until` limit the time of the end. Pages are fetched on demand.
+        with unresolved orphaned steps. `ended_since` and `ended_until` limit the time of the end. `version` is the app's, or
+        `ROLE=VERSION`. Pages are fetched on demand.
         """
         request = messages.listing(app, status, labels, since, until, page_size, orphaned, ended_since, ended_until)
+        request.version = "" if version is None else str(version)
         return self._pages(self._router, request)
 
     async def close(self) -> None:

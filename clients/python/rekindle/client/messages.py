@@ -103,6 +103,12 @@ def _app_name(app: object) -> str:
     return _text(getattr(definition, "name", app), "the app")
 
 
+def versions(version: object) -> dict[str, str]:
+    """The `versions` of a start."""
+    by_role = version if isinstance(version, Mapping) else {"": version}
+    return {_text(str(role), "a role"): _text(str(name), "a version") for role, name in by_role.items()}
+
+
 def listing(
     app: App | Workflow | str | None,
     status: str | Iterable[str] | None,

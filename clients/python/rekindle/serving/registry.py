@@ -24,11 +24,11 @@ from .options import Options
 class Registry:
     """Thread-safe. Calls retry like those of a `Client` with the same arguments."""
 
-    def __init__(self, revision: Revision, options: Options, client: dict[str, Any]) -> None:
+    def __init__(self, revision: Revision, options: Options, client: dict[str, Any], code: int = 0) -> None:
         self._client = client
         self._router = Router(settings.resolve(**client), grpc)
         self._request = pb.RegisterWorkerRequest(
-            revision=pb.DeployRequest(**revision._asdict()), version=options.version, roles=options.roles, run=options.run
+            revision=pb.DeployRequest(**revision._asdict()), version=options.version, roles=options.roles, run=options.run, code=code
         )
         self._reply = pb.RegisterWorkerReply()
         self._warning = ""

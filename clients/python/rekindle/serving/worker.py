@@ -17,6 +17,7 @@ from ..client import greenlets
 from ..codecs import references
 from ..errors import Unavailable
 from ..worker.transport.lease import now
+from . import default_version
 from .agents import CANCEL_TIMEOUT, AgentLink
 from .embedded import EmbeddedCluster
 from .manifest import Revision
@@ -56,6 +57,7 @@ class Worker:
         self._news = threading.Event()
         self._stop_at = math.inf
         self._problem = "the cluster has not answered yet"
+        self._code = 0 if options.run or options.version not in ("", "default") else default_version.digest(app)
         references.note_script(app.source)
         self._roles = RoleThread(app, options.state, step_loop, options.max_steps)
         threading.Thread(target=self._run, args=(options, revision), name="rekindle-worker", daemon=True).start()
@@ -102,7 +104,7 @@ class Worker:
                 cleanup.callback(self._roles.close)
                 cleanup.callback(self._drain, options.grace_seconds)
                 client = options.client | (self._embedded.wait() if self._embedded else {})
-                self._registry = Registry(revision, options, client)
+                self._registry = Registry(revision, options, client, self._code)
                 self._attach(self._registry)
                 self.ready.set_result(client)
                 self._follow(self._registry)

@@ -34,11 +34,12 @@ struct State {
 impl Registration {
     pub(super) fn new(revision: Revision, options: &ServeOptions, client: ClientBuilder) -> Result<Self, Error> {
         // The next build replaces the file while this process serves.
-        LazyLock::force(&BUILD);
+        let code = *LazyLock::force(&BUILD);
         let sources = revision.sources.into_iter().collect();
         let request = v1::RegisterWorkerRequest {
             revision: Some(v1::DeployRequest { manifest: revision.manifest, sources, ..Default::default() }),
             version: options.version.clone(),
+            code,
             roles: options.served_roles().to_vec(),
             run: if options.purpose == Purpose::Run { rand::random_range(1..1 << 52) } else { 0 },
         };

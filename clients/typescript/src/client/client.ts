@@ -45,6 +45,8 @@ export interface StartOptions {
   key?: string | number;
   /** Among waiting sessions, a higher one comes first. Default: 0. */
   priority?: number;
+  /** The version in which the session and its children in this app start, or one by role. Default: the current one, or a canary. */
+  version?: string | Readonly<Record<string, string>>;
   /**
    * The session waits until this time has passed without another debounced start with its key or id. Such a start
    * replaces the input and options, and returns the waiting session.
@@ -133,6 +135,7 @@ export class Client {
       tracestate: trace?.tracestate,
       key,
       priority: checkPriority(options.priority, InvalidRequest),
+      versions: typeof options.version === "object" ? options.version : options.version === undefined ? {} : { "": String(options.version) },
       debounceMs: milliseconds(options.debounce ?? 0),
       runRegistration: this.runRegistration,
     }).catch((error: unknown) => {

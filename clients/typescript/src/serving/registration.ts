@@ -28,5 +28,5 @@ export function describe(app: App, version: string, roles: readonly string[]): R
     const isOneService = roles.length > 0 && roleNames(text ?? sources[protocol] ?? "").some((name) => !(name in declared));
     if (isOneService) delete part["result_role"];
   }
-  return { revision: { manifest: JSON.stringify(manifest), sources }, version: String(version), roles };
+  return { revision: { manifest: JSON.stringify(manifest), sources }, version: String(version), roles, code: BigInt(app.codeDigest()) };
 }

@@ -32,7 +32,19 @@ pub fn parse_status(name: &str) -> Result<AppStatus, String> {
     found.ok_or_else(|| format!("`{name}` is not a status: use {}", STATUSES.map(|(_, name)| name).join(", ")))
 }
 
+pub fn version_state(version: &v1::AppVersion) -> &'static str {
+    match version.state() {
+        v1::VersionState::Current => "current",
+        v1::VersionState::Canary => "canary",
+        v1::VersionState::Withdrawn => "withdrawn",
+        v1::VersionState::Inactive | v1::VersionState::Unspecified => "inactive",
+    }
+}
+
 pub fn app(app: &v1::AppInfo) -> Json {
+    let versions = app.versions.iter().map(|it| {
+        json!({"name": it.name, "label": it.label, "roles": it.roles, "state": version_state(it), "share": it.share})
+    });
     let revisions = app.revisions.iter().map(|it| {
         json!({
             "number": it.number, "deployed_ms": it.deployed_ms, "sessions": it.sessions, "protocol": it.protocol,
@@ -71,7 +83,7 @@ pub fn app(app: &v1::AppInfo) -> Json {
         "max_concurrent": app.max_concurrent, "queued_since_ms": app.queued_since_ms,
         "sessions": app.sessions.iter().collect::<BTreeMap<_, _>>(),
         "revisions": revisions.collect::<Vec<_>>(), "schedules": schedules.collect::<Vec<_>>(),
-        "workers": workers.collect::<Vec<_>>(),
+        "workers": workers.collect::<Vec<_>>(), "versions": versions.collect::<Vec<_>>(),
         "releases": app.releases.iter().map(super::verdicts::release_json).collect::<Vec<_>>(),
     })
 }

@@ -50,11 +50,10 @@ import { Problem, call } from "../calls.js";
  * @typedef {{name: string, cron: string, timezone: string, next_ms: number, paused: boolean, blocked_by: ?{id: string, status: string}}} Schedule
  * @typedef {{name: string, active: number, queued: number, max_concurrent: number, queued_since_ms: number,
  *   sessions: Record<string, number>, deleted: boolean, revisions: Revision[], schedules: Schedule[], workflows: Workflow[],
- *   limits: Limit[], workers: Worker[], releases: Release[]}} App
+ *   limits: Limit[], workers: Worker[], releases: Release[], versions: Version[]}} App
+ * @typedef {{name: string, label: string, roles: string[], state: string, share: number}} Version
  * @typedef {{name: string, version: string, roles: string[], revisions: number[], leaving: boolean}} Worker
  * @typedef {{roles: string[], released: boolean, versions: string[]}} Release
- * @typedef {{session: string, protocol: string, phase: string, started_at_ms: number, recoveries: number,
- *   reason?: string}} DeploymentSession
  * @typedef {{number: number, payload: unknown, payload_content_type?: string}} Output
  * @typedef {{number: number, time_ms: number, role: string, level: string, text: string}} LogLine
  * @typedef {Record<string, string | number | string[]>} Query
@@ -98,9 +97,9 @@ export async function get(path, query = {}) {
 }
 
 /**
- * The session with exactly this id, under the key of its kind.
+ * The session with exactly this id.
  * @param {string} id
- * @returns {Promise<{app?: Summary, deployment?: DeploymentSession | null}>}
+ * @returns {Promise<{app: Summary | null}>}
  */
 export const find = (id) => get(["find"], { id });
 

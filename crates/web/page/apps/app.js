@@ -7,6 +7,7 @@ import { Notice } from "./notice.js";
 import { card } from "./overview.js";
 import { note } from "./parts.js";
 import { services } from "./services.js";
+import { compareVersions, versionTable } from "./versions.js";
 
 /**
  * @typedef {{workflow: string, role: string, state: string, resumes: Record<string, string[]>, untouched: string[],
@@ -23,6 +24,8 @@ export class AppPage {
   #app;
   /** @type {Row[]} */
   #rows = [];
+  /** @type {import("./versions.js").Compared[]} */
+  #versions = [];
   #notice = new Notice();
 
   /** @param {string} name */
@@ -38,6 +41,7 @@ export class AppPage {
       const reply = await get(["v1", "apps", this.title, "recovery-table"], { revision: newest.number });
       this.#rows = reply.rows;
     }
+    this.#versions = app ? await compareVersions(app) : [];
     this.#app = app;
     this.seen = new Date();
   }
@@ -48,7 +52,8 @@ export class AppPage {
     if (!this.#app) return [heading, note(`There is no app “${this.title}”.`)];
     const rows = table(HEADINGS, this.#rows.map(cells), "No role has code.");
     const recovery = html("section", { id: "recovery-table" }, html("h2", {}, "Recovery table"), rows);
-    return [heading, this.#notice.draw(), card(this.#app, this.#notice.performer(act)), services(this.#app), recovery];
+    const versions = versionTable(this.title, this.#versions);
+    return [heading, this.#notice.draw(), card(this.#app, this.#notice.performer(act)), versions, services(this.#app), recovery];
   }
 }
 

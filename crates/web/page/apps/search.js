@@ -5,16 +5,14 @@ import { html } from "../elements.js";
 import { lasting, table } from "../words.js";
 import { find, get, listApps } from "./api.js";
 import { Selection } from "./bulk.js";
-import { DAY_MS, age, appSessionUrl, badge, breakable, button, field, labelLinks, note, options, searchUrl, startUrl, valueOf, versionName, workflowName } from "./parts.js";
+import { DAY_MS, age, appSessionUrl, breakable, button, field, labelLinks, note, options, searchUrl, startUrl, valueOf, versionName, workflowName } from "./parts.js";
 import { explanation, statusBadge } from "./status.js";
 
 /**
  * @typedef {import("./api.js").Summary} Summary
- * @typedef {import("./api.js").DeploymentSession} DeploymentSession
  * @typedef {import("./api.js").Act} Act
- * @typedef {{search: string, app: string, status: string, label: string, since: string, from: string, until: string}} Filter
+ * @typedef {{search: string, app: string, version: string, status: string, label: string, since: string, from: string, until: string}} Filter
  * @typedef {{sessions: Summary[], next_page_token: string | null}} AppPage
- * @typedef {{sessions: DeploymentSession[], count: number}} DeploymentPage
  * @typedef {{status: string, started: number, cells: import("../elements.js").Child[]}} Row
  */
 
@@ -42,10 +40,8 @@ export class Search {
   seen;
   /** @type {Filter} */
   #filter;
-  /** The tokens of the app pages from the first to the current one. */
+  /** The tokens of the pages from the first to the current one. */
   #tokens = [""];
-  /** Of the page of deployment files' sessions. */
-  #offset = 0;
   /** Counts changes of the filter and the page. */
   #version = 0;
   /** @type {Awaited<ReturnType<typeof load>> | undefined} */
@@ -55,7 +51,7 @@ export class Search {
   /** @param {URLSearchParams} query */
   constructor(query) {
     const value = (/** @type {string} */ name) => query.get(name) ?? "";
-    this.#filter = { search: value("search"), app: value("app"), status: value("status"), label: value("label"), since: value("since"), from: value("from"), until: value("until") };
+    this.#filter = { search: value("search"), app: value("app"), version: value("version"), status: value("status"), label: value("label"), since: value("since"), from: value("from"), until: value("until") };
   }
 
   async look() {
@@ -63,7 +59,7 @@ export class Search {
     // The filter may change while a request is in flight.
     while (version !== this.#version) {
       version = this.#version;
-      this.#found = await load(this.#filter, this.#tokens.at(-1) ?? "", this.#offset);
+      this.#found = await load(this.#filter, this.#tokens.at(-1) ?? "");
     }
     this.seen = new Date();
   }
@@ -71,14 +67,13 @@ export class Search {
   /** @param {Act} act */
   draw(act) {
     if (!this.#found) return [];
-    const { apps, exact, attention, page, deployments } = this.#found;
+    const { apps, exact, attention, page } = this.#found;
     const change = (/** @type {() => unknown} */ action) => () => {
       this.#version += 1;
       return act(action);
     };
     const next = page.next_page_token;
     const hasApps = page.sessions.length > 0 || this.#tokens.length > 1;
-    const hasDeployments = deployments.count > 0;
     const isFiltered = Object.values(this.#filter).some(Boolean);
     return [
       html("div", { class: "title" }, html("h1", {}, "Sessions"), apps.length > 0 && may("operate") && html("a", { class: "buttons", href: startUrl(this.#filter.app) }, "Start a session")),
@@ -95,18 +90,12 @@ export class Search {
           html("a", { href: searchUrl({ status: ORPHANED }) }, "All with orphaned steps"),
         )),
       hasApps &&
-        section("of-apps", "App sessions, newest first", page.sessions.map((it) => appRow(it, this.#selection.checkbox(it, act))), pager(
+        section("of-apps", "Sessions, newest first", page.sessions.map((it) => appRow(it, this.#selection.checkbox(it, act))), pager(
           `Page ${this.#tokens.length}`,
           this.#tokens.length > 1 && change(() => this.#tokens.pop()),
           next !== null && change(() => this.#tokens.at(-1) !== next && this.#tokens.push(next)),
         )),
-      hasDeployments &&
-        section("of-files", "Sessions of deployment files", deployments.sessions.map(deploymentRow), pager(
-          `Page ${this.#offset / PAGE + 1} of ${Math.ceil(deployments.count / PAGE)}`,
-          this.#offset > 0 && change(() => (this.#offset = Math.max(0, this.#offset - PAGE))),
-          this.#offset + PAGE < deployments.count && change(() => (this.#offset += PAGE)),
-        )),
-      !hasApps && !hasDeployments && exact.length === 0 &&
+      !hasApps && exact.length === 0 &&
         note(isFiltered ? "No session matches these filters." : "No sessions yet. Start one with “rekindle session start”."),
     ];
   }
@@ -131,7 +120,7 @@ export class Search {
     const filter = this.#filter;
     const set = (/** @type {keyof Filter} */ name) => (/** @type {Event} */ event) => {
       this.#filter = { ...this.#filter, [name]: valueOf(event) };
-      [this.#tokens, this.#offset] = [[""], 0];
+      this.#tokens = [""];
       this.#version += 1;
       this.#selection.clear();
       history.replaceState(null, "", searchUrl(this.#filter));
@@ -151,6 +140,7 @@ export class Search {
       field("Id", input("search", "any part of an id")),
       field("App or workflow", select("app", [["", "all"], ...apps.map((name) => [name])])),
       field("Status", select("status", [["", "all"], [NEEDS_ATTENTION, "needs attention"], ...CONDITIONS.map((name) => [name]), ...statuses])),
+      field("Version", input("version", "2, or role=7")),
       field("Labels", input("label", "name=value, …")),
       field("Started", select("since", PERIODS)),
       field("Started from", time("from")),
@@ -166,7 +156,7 @@ function criteria(filter) {
   const until_ms = Number.isNaN(Date.parse(filter.until)) ? "" : Math.max(1, Date.parse(filter.until));
   // A comma starts another label only before `name=`. A name without a value is ignored, because it is still being typed.
   const label = filter.label.split(/,(?=[^,]*=)/).map((pair) => pair.trim()).filter((pair) => pair.includes("="));
-  return { search: filter.search.trim(), app: filter.app, since_ms, until_ms, label };
+  return { search: filter.search.trim(), app: filter.app, version: filter.version.trim(), since_ms, until_ms, label };
 }
 
 /**
@@ -193,43 +183,34 @@ async function listSessions(filter, status, limit, page_token = "") {
 /**
  * @param {Filter} filter
  * @param {string} token
- * @param {number} offset
  */
-async function load(filter, token, offset) {
-  const { search, since_ms, until_ms, label } = criteria(filter);
+async function load(filter, token) {
+  const { search } = criteria(filter);
   const ofApps = listSessions.bind(null, filter);
-  /** @type {(status: string, limit: number, offset?: number) => Promise<DeploymentPage>} */
-  const ofFiles = async (status, limit, offset = 0) => {
-    if (filter.app || label.length > 0 || CONDITIONS.includes(status)) return { sessions: [], count: 0 };
-    const phases = status.replace("running", "running,starting,recovering");
-    return get(["sessions"], { search, status: phases, since_ms, until_ms, limit, offset });
-  };
   const attention = async () => {
-    if (filter.status || search || token || offset > 0) return { rows: [], hasMore: false };
-    const [paused, failed, stranded, orphaned, retrying, files] = await Promise.all([
+    if (filter.status || search || token) return { rows: [], hasMore: false };
+    const [paused, failed, stranded, orphaned, retrying] = await Promise.all([
       ofApps("paused", ATTENTION + 1),
       ofApps("failed,timed_out", ATTENTION + 1),
       ofApps(STRANDED, ATTENTION + 1),
       ofApps(ORPHANED, ATTENTION + 1),
       ofApps(RETRYING, PAGE),
-      ofFiles("paused,failed", ATTENTION + 1),
     ]);
     // A failure cannot be resolved, so it leaves this section after a day.
     const recent = Date.now() - DAY_MS;
     const worrying = retrying.sessions.filter((it) => !it.stranded && (it.retrying?.attempts ?? 0) >= WORRYING_ATTEMPTS);
     const kinds = [paused.sessions, failed.sessions.filter((it) => (it.finished_ms ?? Infinity) > recent), stranded.sessions, worrying, orphaned.sessions];
-    const deployments = files.sessions.filter((it) => it.phase === "paused" || it.started_at_ms > recent);
     const sessions = new Map(kinds.flatMap((kind) => kind.slice(0, ATTENTION)).map((it) => [it.id, it]));
-    const rows = [...[...sessions.values()].map((it) => appRow(it)), ...deployments.slice(0, ATTENTION).map(deploymentRow)];
+    const rows = [...sessions.values()].map((it) => appRow(it));
     rows.sort((one, other) => Number(other.status === "paused") - Number(one.status === "paused") || other.started - one.started);
-    return { rows, hasMore: [...kinds, deployments].some((kind) => kind.length > ATTENTION) };
+    return { rows, hasMore: kinds.some((kind) => kind.length > ATTENTION) };
   };
   const exact = async () => {
-    const { app, deployment } = search ? await find(search) : { app: undefined, deployment: undefined };
-    return app ? [appRow(app)] : deployment ? [deploymentRow(deployment)] : [];
+    const app = search && (await find(search)).app;
+    return app ? [appRow(app)] : [];
   };
-  const all = await Promise.all([ofApps(filter.status, PAGE, token), ofFiles(filter.status, PAGE, offset), exact(), attention(), listApps()]);
-  return { page: all[0], deployments: all[1], exact: all[2], attention: all[3], apps: all[4] };
+  const all = await Promise.all([ofApps(filter.status, PAGE, token), exact(), attention(), listApps()]);
+  return { page: all[0], exact: all[1], attention: all[2], apps: all[3] };
 }
 
 /**
@@ -249,16 +230,6 @@ function appRow(session, checkbox) {
     [orphans, html("span", { class: held_by.length === 0 && !stranded && "brief" }, explanation(session)), labelLinks(labels)],
   ];
   return { status, started: started_ms, cells };
-}
-
-/**
- * @param {DeploymentSession} session
- * @returns {Row}
- */
-function deploymentRow({ session, protocol, phase, started_at_ms, recoveries, reason }) {
-  const link = html("a", { href: `#/sessions/${encodeURIComponent(session)}` }, session);
-  const details = html("span", { class: "brief" }, reason ?? (recoveries > 0 && `recoveries: ${recoveries}`));
-  return { status: phase, started: started_at_ms, cells: [link, badge(phase), protocol.split("@")[0], age(started_at_ms), "", details] };
 }
 
 /**

@@ -1,6 +1,6 @@
 //! Starting, reading and controlling sessions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use axum::Json;
@@ -24,6 +24,13 @@ pub(super) const DEFAULT_WAIT_MS: u64 = 30_000;
 pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 #[derive(Deserialize)]
+#[serde(untagged, expecting = "a version, or an object with a version for each role")]
+enum Version {
+    OfApp(String),
+    ByRole(HashMap<String, String>),
+}
+
+#[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Start<'a> {
     id: Option<String>,
@@ -34,6 +41,7 @@ struct Start<'a> {
     delay_ms: Option<u64>,
     key: Option<String>,
     priority: Option<i32>,
+    version: Option<Version>,
     debounce_ms: Option<u64>,
     labels: Option<BTreeMap<String, String>>,
     sizes: Option<BTreeMap<String, u32>>,
@@ -121,6 +129,11 @@ pub(super) async fn start(
         tracestate: header_text(&headers, "tracestate"),
         key: start.key.unwrap_or_default(),
         priority: start.priority.unwrap_or(0),
+        versions: match start.version {
+            Some(Version::OfApp(version)) => [(String::new(), version)].into(),
+            Some(Version::ByRole(versions)) => versions,
+            None => HashMap::new(),
+        },
         debounce_ms: start.debounce_ms.unwrap_or(0),
         labels: start.labels.into_iter().flatten().collect(),
         ..v1::AppStartRequest::default()
@@ -187,6 +200,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
         match name.as_str() {
             "app" => request.app = value,
             "search" => request.search = value,
+            "version" => request.version = value,
             "page_token" => request.page_token = value,
             "since_ms" => request.since_ms = value.parse().map_err(|_| invalid("a number"))?,
             "until_ms" => request.until_ms = value.parse::<u64>().map_err(|_| invalid("a number"))?.max(1),
@@ -207,7 +221,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
             }
             _ => {
                 let known = "app, status, label, search, since_ms, until_ms, ended_since_ms, ended_until_ms, limit, \
-                             page_token, stranded, retrying, orphaned";
+                             page_token, stranded, retrying, orphaned, version";
                 return Err(ApiError::invalid(&format!("unknown parameter `{name}`, expected one of {known}")));
             }
         }

@@ -7,7 +7,7 @@ use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{Assignment, Notices, ToAgent, relocation_directive};
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::SessionHead;
-use rekindle_statemachine::apps::{Apps, SessionRef};
+use rekindle_statemachine::apps::{AppIndex, Apps, SessionRef};
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
 /// The assignments and revisions that an agent has been sent on one stream.
@@ -120,10 +120,13 @@ impl Directives {
     }
 
     /// Lists the revisions that still exist, and sends those that have standbys, which must load before the first session arrives.
-    pub(super) fn for_revisions(&mut self, apps: &Apps) -> Vec<ToAgent> {
-        let live: BTreeSet<_> = apps.revisions().map(|(id, _)| id).collect();
+    pub(super) fn for_revisions(&mut self, apps: &Apps, index: &AppIndex) -> Vec<ToAgent> {
+        // Code that is only kept for a rollback needs no process.
+        let is_used = |id| apps.takes_sessions(id) || index.sessions_of(id) > 0;
+        let used = || apps.revisions().filter(|(id, revision)| revision.spec.is_attached() || is_used(*id));
+        let live: BTreeSet<_> = used().map(|(id, _)| id).collect();
         self.revisions.retain(|id| live.contains(id));
-        let warm = apps.revisions().filter(|(id, revision)| revision.spec.has_standby() && self.revisions.insert(*id));
+        let warm = used().filter(|(id, revision)| revision.spec.has_standby() && self.revisions.insert(*id));
         let warm = warm.map(|(id, revision)| ToAgent::Revision(id, Arc::clone(&revision.spec)));
         std::iter::once(ToAgent::Revisions(live)).chain(warm).collect()
     }

@@ -14,7 +14,7 @@ use futures::stream::{BoxStream, FuturesUnordered};
 use rekindle_proto::batches::{self, Assembler};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1::{self, BatchPiece};
-use rekindle_statemachine::apps::attachment::{ConnectionId, WorkerClaim, WorkerGrant};
+use rekindle_statemachine::apps::attachment::{ConnectionId, WorkerClaim, WorkerGrant, WorkerRefusal};
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::command::{Command, Rejection, Reply};
@@ -32,6 +32,7 @@ use super::workers::claims;
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::services::cluster::ClusterService;
 use crate::state::app_hub::{Changes, Mailbox};
+use crate::state::app_workers::Worker;
 use crate::state::replica::Replica;
 
 /// Capacity of the queue of batch pieces to one agent.
@@ -186,15 +187,31 @@ impl AgentStream {
     }
 
     fn admit(&self, id: ConnectionId, claim: WorkerClaim) -> ToAgent {
-        let AppHostsService { replica, cluster, .. } = &self.service;
+        let replica = &self.service.replica;
         let admitted = claims::admit(&replica.state(), claim, replica.clock().now().0);
+        self.grant(id, admitted)
+    }
+
+    fn grant(&self, id: ConnectionId, admitted: Result<Worker, WorkerRefusal>) -> ToAgent {
+        let AppHostsService { replica, cluster, .. } = &self.service;
         replica.apps().set_worker(&self.mailbox, id, admitted.clone().ok());
         let lease_ms = cluster.worker_lease().as_millis().try_into().unwrap_or(u64::MAX);
         ToAgent::Worker(
             id,
-            admitted
-                .map(|worker| WorkerGrant { service: claims::granted(&replica.state(), &worker.service), lease_ms }),
+            admitted.map(|worker| WorkerGrant { service: Arc::unwrap_or_clone(worker.service), lease_ms }),
         )
+    }
+
+    /// Tells the agent what a change of a rollout means for its workers.
+    async fn renew_grants(&self) -> Option<()> {
+        let workers = self.mailbox.connections().workers().clone();
+        for (id, worker) in workers {
+            let service = Arc::new(claims::granted(&self.service.replica.state(), &worker.service));
+            if service != worker.service {
+                self.send(&[self.grant(id, Ok(Worker { service, ..worker }))]).await?;
+            }
+        }
+        Some(())
     }
 
     async fn dismiss_revoked(&self) -> Option<()> {
@@ -224,7 +241,11 @@ impl AgentStream {
             self.send(batch).await?;
         }
         if changes.revisions {
-            let directives = self.directives.for_revisions(self.service.replica.state().apps());
+            self.renew_grants().await?;
+            let directives = {
+                let state = self.service.replica.state();
+                self.directives.for_revisions(state.apps(), state.app_index())
+            };
             for directive in directives {
                 self.send(&[directive]).await?;
             }

@@ -11,6 +11,8 @@ pub(super) mod registration;
 pub(super) mod releases;
 pub(super) mod rollout;
 pub(super) mod runs;
+pub(super) mod shares;
+pub(super) mod standings;
 pub(crate) mod status;
 mod trial_queue;
 mod unserved;

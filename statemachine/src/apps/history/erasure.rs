@@ -34,6 +34,7 @@ impl Summary {
             provenance: self.provenance.clone(),
             erased_blobs: self.erased_blobs.clone(),
             erased_at: self.erased_at,
+            versions: BTreeMap::new(),
         };
         Tombstone { hash: finished.hash, generation: finished.generation, summary: encode(&summary) }
     }

@@ -42,6 +42,8 @@ pub struct Summary {
     pub erased_blobs: Vec<String>,
     /// In a tombstone: the index of the log at which the leader read `erased_blobs`. It is 0 if an earlier release recorded none.
     pub erased_at: u64,
+    /// Its named versions: the app's under the empty key, and those of other services by role. The history has them from level 12 on.
+    pub versions: BTreeMap<String, String>,
 }
 
 impl Summary {
@@ -99,6 +101,7 @@ impl Summary {
             provenance: session.provenance.clone(),
             erased_blobs: Vec::new(),
             erased_at: 0,
+            versions: session.binding.named_versions(&revision.spec),
         }
     }
 }

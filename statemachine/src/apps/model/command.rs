@@ -11,8 +11,8 @@ use super::interactions::ledger::Choices;
 use super::session::placement::Stage;
 use super::session::timeline::Operation;
 use super::{
-    AffectedStep, Binding, Debounce, DelegationId, Delivery, Flow, IdHash, Payload, Pin, Record, RecordId, Reference,
-    Report, RevisionId, RevisionSpec, Rewind, Rollout, Saved, Share, TraceContext,
+    AffectedStep, Binding, Choice, Debounce, DelegationId, Delivery, Flow, IdHash, Payload, Pin, Record, RecordId,
+    Reference, Report, RevisionId, RevisionSpec, Rewind, Rollout, Saved, Share, TraceContext, VersionRelease,
 };
 use crate::cluster::leases::Host;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId, StoreId};
@@ -112,6 +112,13 @@ pub enum AppCommand {
         record: RecordId,
         is_lost: bool,
     },
+    /// From clients: asks one role, or all, for a checkpoint.
+    Checkpoint {
+        id: SessionId,
+        role: Option<String>,
+    },
+    /// From clients.
+    Release(#[serde(with = "crate::encoding::named")] Box<VersionRelease>),
 }
 
 impl AppCommand {
@@ -131,6 +138,7 @@ impl AppCommand {
             AppCommand::Control { id, .. }
             | AppCommand::ResumeUndone { id, .. }
             | AppCommand::Reshape { id, .. }
+            | AppCommand::Checkpoint { id, .. }
             | AppCommand::Send { id, .. } => Some(id),
             AppCommand::Schedule(control) => match &control.action {
                 ScheduleAction::Start { id, .. } => Some(id),
@@ -152,6 +160,7 @@ impl AppCommand {
             | AppCommand::MarkRecord { .. }
             | AppCommand::Rebind(_)
             | AppCommand::Rollout(..)
+            | AppCommand::Release(_)
             | AppCommand::Report(_)
             | AppCommand::Place(_)
             | AppCommand::Delegation(..)
@@ -195,6 +204,8 @@ pub struct Start {
     pub pin: Option<Box<Pin>>,
     /// The prefix of the sessions that the session and its descendants may signal. Set from feature level 10 on.
     pub sessions: String,
+    /// Ignored if it has a pin, or if the chosen revision lacks the workflow.
+    pub choice: Option<Box<Choice>>,
 }
 
 /// Starts a session for a schedule that is due.

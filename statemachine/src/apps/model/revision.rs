@@ -6,8 +6,10 @@ pub mod recovery_table;
 pub mod resources;
 pub mod roles;
 pub mod rollout;
+pub mod widening;
 pub mod workflows;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -150,6 +152,23 @@ pub struct RevisionSpec {
     pub attached: Option<Attached>,
     /// Its sessions can start children only of its own app.
     pub confines_children: bool,
+    /// A role that has used up its restart budget gets two [wider](widening) recoveries before the session pauses.
+    pub widens: bool,
+    /// Every failure takes all roles back to the stable line.
+    pub restarts_all: bool,
+    /// The version of uploaded code; see [`Revision::version`].
+    pub version: String,
+}
+
+impl Revision {
+    /// The name by which operators release it. Code that has been deployed without a version is named after its revision.
+    pub fn version(&self) -> Cow<'_, str> {
+        match &self.spec.attached {
+            Some(attached) => Cow::Borrowed(&attached.version),
+            None if self.spec.version.is_empty() => Cow::Owned(format!("revision-{}", self.number)),
+            None => Cow::Borrowed(&self.spec.version),
+        }
+    }
 }
 
 impl RevisionSpec {

@@ -136,6 +136,7 @@ fn start_child(
         trace: parent.traces.of_child(&request.id),
         flow: request.flow.clone(),
         pin: parent.binding.pin.clone(),
+        choice: context.state.choice_for_child(parent),
         sessions: parent.session_prefix().to_owned(),
         ..Start::default()
     };

@@ -49,7 +49,8 @@ pub(crate) fn pass_turn(context: &mut ApplyContext<'_>, generation: Generation) 
 /// If a debounced session is still waiting for this id or key, gives it the input, labels, priority, timeout and trace of the new start.
 pub(crate) fn debounce(context: &mut ApplyContext<'_>, start: &Start) -> Option<AppReply> {
     let (Debounce { quiet_ms, scope }, now) = (start.debounce.as_ref()?, context.now);
-    let ((_, spec), key) = (context.state.resolve_for(&start.app, start.pin.as_deref()).ok()?, &start.flow.key);
+    let ((_, spec), key) =
+        (context.state.resolve_for(&start.app, start.pin.as_deref(), start.choice.as_deref()).ok()?, &start.flow.key);
     let is_open = |session: &&SessionHead| {
         session.is_debouncing()
             && session.lifecycle.not_before > now

@@ -66,6 +66,7 @@ fn subject(apps: &Apps, command: &AppCommand) -> Option<Generation> {
         AppCommand::Start(start) => start.signal.as_ref().and_then(|_| named(&start.id)),
         AppCommand::Control { action: Action::Cancel | Action::Pause | Action::Delete, .. }
         | AppCommand::Signal(_)
+        | AppCommand::Checkpoint { .. }
         | AppCommand::Report(_)
         | AppCommand::Restore(_)
         | AppCommand::StartChild(_)
@@ -77,6 +78,7 @@ fn subject(apps: &Apps, command: &AppCommand) -> Option<Generation> {
         | AppCommand::Deploy(_)
         | AppCommand::Promote(_)
         | AppCommand::Rollout(..)
+        | AppCommand::Release(_)
         | AppCommand::DeleteApp { .. }
         | AppCommand::Expire
         | AppCommand::Archive(_)

@@ -1,6 +1,7 @@
 //! Assigns a session to its home agent and, with `spread`, its roles to other agents.
 
 pub(crate) mod bindings;
+pub(crate) mod floors;
 pub(crate) mod relocation;
 
 use std::collections::BTreeSet;

@@ -128,7 +128,7 @@ impl<'a> Run<'a> {
 
     fn binding_for(&self, session: &SessionHead) -> Binding {
         let root = session.binding.pin.as_deref().unwrap_or(self.pin).root.clone();
-        Binding { pin: Some(Box::new(Pin { root, ..self.pin.clone() })), versions: session.binding.versions.clone() }
+        Binding { pin: Some(Box::new(Pin { root, ..self.pin.clone() })), ..session.binding.clone() }
     }
 }
 

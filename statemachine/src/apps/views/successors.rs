@@ -4,9 +4,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::apps::model::revision::attached::Service;
-use crate::apps::model::{Binding, RevisionId, SessionHead};
+use crate::apps::model::{Binding, Phase, RevisionId, SessionHead};
 use crate::apps::state::Apps;
 use crate::ids::EntryTime;
+
+/// Whether an operator has withdrawn one of the session's versions.
+pub fn is_withdrawn(apps: &Apps, session: &SessionHead) -> bool {
+    let spec = apps.spec_of(session);
+    let is_withdrawn = |role: &str| {
+        let version = session.binding.version_of(spec, role).zip(apps.rollout(&spec.app));
+        version.is_some_and(|(version, rollout)| rollout.is_withdrawn(version, &BTreeSet::from([role.to_owned()])))
+    };
+    spec.roles_with_code().any(is_withdrawn)
+}
 
 /// The revision and binding for the session's trial. `None` if it has workers, or has to wait.
 pub fn destination(
@@ -19,7 +29,7 @@ pub fn destination(
     if session.binding.is_served(spec, services) {
         return None;
     }
-    let mut binding = session.binding.without_versions();
+    let mut binding = session.binding.for_any_version();
     let holder = session.binding.holder().filter(|pin| pin.app == spec.app);
     let target = match holder.and_then(|pin| pin.revision) {
         _ if binding.is_served(spec, services) => session.revision,
@@ -33,7 +43,9 @@ pub fn destination(
     };
     let rollout = apps.rollout(&spec.app);
     let may_move = |roles: &BTreeSet<String>, from: &str, to: &str| {
-        session.placement.epoch.0 == 0 || rollout.is_none_or(|rollout| rollout.allows_move(roles, (from, to), now))
+        let is_ready = session.lifecycle.phase == Phase::Ready;
+        (session.placement.epoch.0 == 0 && !session.binding.is_chosen)
+            || rollout.is_none_or(|rollout| rollout.allows_move(roles, (from, to), is_ready, now))
     };
     let leaders = spec.attached.as_ref().zip(next.attached.as_ref());
     let leaders = leaders.filter(|(from, to)| !from.is_from_run && !to.is_from_run);
@@ -46,6 +58,8 @@ pub fn destination(
         let Some(bound) = session.binding.versions.get(role) else { continue };
         let rank = |service: &Service| rollout.map(|rollout| rollout.rank(&service.version, &service.roles));
         let able = services.iter().filter(|service| binding.admits(service, next, role));
+        let is_eligible = |service: &Service| rollout.is_none_or(|it| it.is_eligible(&service.version, &service.roles));
+        let able = able.filter(|service| service.version == *bound || service.run.is_some() || is_eligible(service));
         let best = able.max_by_key(|service| (service.version == *bound, rank(service)))?;
         if best.run.is_none() && !may_move(&best.roles, bound, &best.version) {
             return None;

@@ -7,61 +7,126 @@ use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::apps::attachment::{RunId, Service};
 use rekindle_statemachine::apps::limits::VERSIONS;
 use rekindle_statemachine::apps::model::{Limit, Rollout};
+use rekindle_statemachine::apps::revision::rollout::Canary;
 use rekindle_statemachine::ids::EntryTime;
 
 fn service(version: &str) -> Service {
     Service { version: version.to_owned(), ..Service::default() }
 }
 
-/// `+v` starts a worker, `-v` disconnects all of that version, `~v` reconnects one, and a number lets seconds pass.
-fn may_move(events: &str, versions: (&str, &str)) -> bool {
+/// A worker without a version. Its code has the one role of a workflow, whose name is the first letter of `code`.
+fn build(code: &str) -> Service {
+    let machines = [(u64::from(code.as_bytes()[0]), <_>::default())].into();
+    Service { code: code.to_owned(), machines, ..service("default") }
+}
+
+/// `+v` starts a worker, `-v` disconnects all of that version, `~v` reconnects one, `!v` releases it, `%v` makes it a canary beside
+/// `old`, and a number lets seconds pass.
+fn play(events: &str, worker: fn(&str) -> Service) -> (Rollout, EntryTime) {
     let mut rollout = Rollout::default();
     let mut present = Vec::<Arc<Service>>::new();
     let mut now = EntryTime(0);
+    let whole = BTreeSet::new();
     for event in events.split(' ') {
         match event.split_at(1) {
-            ("+", version) => {
-                rollout.register(&service(version), &present, now);
-                present.push(Arc::new(service(version)));
+            ("+", name) => {
+                rollout.note_start(&worker(name), &present);
+                present.push(Arc::new(worker(name)));
             }
-            ("~", version) => present.push(Arc::new(service(version))),
-            ("-", version) => present.retain(|service| service.version != version),
+            ("~", name) => present.push(Arc::new(worker(name))),
+            ("-", name) => present.retain(|service| service.name() != name),
+            ("!", name) if rollout.release_build(name, &whole) => {}
+            ("!", name) => rollout.release(name, &whole),
+            ("%", name) => rollout.start_canary(name, &whole, Canary { share: 10, current: "old".to_owned() }, now),
             _ => now.0 += 1_000 * event.parse::<u64>().expect("seconds"),
         }
         rollout.observe(&present, now);
+        rollout.observe_builds(&present, now);
     }
-    rollout.allows_move(&BTreeSet::new(), versions, now)
+    (rollout, now)
 }
 
-/// Events, and whether sessions then move back to the old version.
-const HISTORIES: &[(&str, bool)] = &[
-    ("+old +new -new 299", false),
-    ("+old +new -new 300", true),
-    ("+old +new -new 200 +new -new 200", false),
-    ("+old +new -old -new 900 +old", true),
-    ("+old +new -old +old 299 -new", true),
-    ("+old +new -old +old 300 -new", false),
-    // None of these is a return: another replica, a restart before the release, a reconnection.
-    ("+old +new +old -new", false),
-    ("+old -old +old +new -new", false),
-    ("+old +new -old -new 900 ~old 4", false),
-    // The release was undone, and then repeated.
-    ("+old +new -old +old -new +new -new", false),
+fn may_move(events: &str, versions: (&str, &str), is_ready: bool) -> bool {
+    let (rollout, now) = play(events, service);
+    rollout.allows_move(&BTreeSet::new(), versions, is_ready, now)
+}
+
+/// Events, and whether a session that is ready, and one that waits, then move back to the old version.
+const VERSION_HISTORIES: &[(&str, [bool; 2])] = &[
+    ("+old +new -new 14", [false, false]),
+    ("+old +new -new 15", [true, false]),
+    ("+old +new -new 10 +new -new 10", [false, false]),
+    ("+old +new -old -new 900 ~old 4", [false, false]),
+    ("+old +new !old", [true, true]),
+    ("+old +new !old -new +new", [true, true]),
+    ("+old +new !old !new", [false, false]),
+    ("+old +new !old %new", [false, false]),
 ];
 
+/// Events, and whether the build `a1` then gets sessions.
+const BUILD_HISTORIES: &[(&str, bool)] = &[
+    ("+a1 +a2", false),
+    ("+a1 +a2 -a2 14", false),
+    ("+a1 +a2 -a2 15", true),
+    ("+a1 +a2 -a2 15 +a2", false),
+    // Another program serves another workflow.
+    ("+a1 +b1", true),
+    // An edit is reverted, with or without an overlap.
+    ("+a1 -a1 +a2 -a2 +a1", true),
+    ("+a1 -a1 +a2 +a1", false),
+    ("+a1 -a1 +a2 +a1 -a2", true),
+    // None of these is a reversal: another replica, a reconnection, a reversal that was given up.
+    ("+a1 +a2 +a1 -a2", false),
+    ("+a1 +a2 -a1 ~a1 -a2", false),
+    ("+a1 -a1 +a2 +a1 -a1 ~a1 -a2", false),
+    ("+a1 +a2 !a1", true),
+    ("+a1 +a2 !a1 !a2", false),
+];
+
+fn moves_back(events: &str) -> [bool; 2] {
+    [true, false].map(|is_ready| may_move(events, ("new", "old"), is_ready))
+}
+
+fn first_build_serves(events: &str) -> bool {
+    play(events, build).0.apply_to(&build("a1")).superseded.is_empty()
+}
+
 #[test]
-fn sessions_move_back_only_in_an_undo_or_after_five_minutes() {
-    for &(events, moves_back) in HISTORIES {
-        assert_eq!(may_move(events, ("new", "old")), moves_back, "{events}");
-        assert!(may_move(events, ("old", "new")), "{events}");
+fn sessions_move_back_from_a_withdrawn_version_or_if_they_are_ready_and_it_is_gone() {
+    for &(events, expected) in VERSION_HISTORIES {
+        assert_eq!(moves_back(events), expected, "{events}");
+        assert!(may_move(events, ("old", "new"), false), "{events}");
+    }
+}
+
+#[test]
+fn older_code_without_a_version_serves_only_when_newer_code_is_gone() {
+    for &(events, expected) in BUILD_HISTORIES {
+        assert_eq!(first_build_serves(events), expected, "{events}");
     }
 }
 
 #[test]
 fn the_histories_catch_each_faulty_rule() {
-    for mutant in [Mutant::RestartIsUndo, Mutant::ReplicaIsReturn] {
-        let differs = |&(events, moves_back): &(&str, bool)| may_move(events, ("new", "old")) != moves_back;
-        assert!(mutants::with(mutant, || HISTORIES.iter().any(differs)), "{mutant:?}");
+    let versions_differ = || VERSION_HISTORIES.iter().any(|&(events, expected)| moves_back(events) != expected);
+    let builds_differ = || BUILD_HISTORIES.iter().any(|&(events, expected)| first_build_serves(events) != expected);
+    assert!(mutants::with(Mutant::RestartIsUndo, || versions_differ() && builds_differ()));
+    assert!(mutants::with(Mutant::ReplicaIsReturn, builds_differ));
+}
+
+#[test]
+fn only_the_current_version_is_eligible_beside_a_canary_and_a_later_one_again_after_a_rollback() {
+    for (events, expected) in [
+        ("+old %new +new +next", [true, false, false]),
+        ("+old %new +new +next !new", [true, true, false]),
+        ("+old %new +new !old +next", [true, false, true]),
+    ] {
+        let (rollout, _) = play(events, service);
+        assert_eq!(
+            ["old", "new", "next"].map(|name| rollout.is_eligible(name, &BTreeSet::new())),
+            expected,
+            "{events}"
+        );
     }
 }
 

@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::revision::{App, Revision, Schedule};
 use rekindle_statemachine::apps::summary::Summary;
 
 use crate::services::apps::schedules::{Times, blocker};
-use crate::services::apps::workers::{releases, status};
+use crate::services::apps::workers::{releases, standings, status};
 use crate::state::replica::Replica;
 
 pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
@@ -24,6 +24,7 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
                 || services.iter().any(|service| service.leads(&revision.spec))
         });
         own.sort_by_key(|(id, _)| app.latest == Some(*id));
+        let in_use = own.iter().map(|(_, revision)| revision.version().into_owned()).collect();
         let workers = status::workers(hub, name, &own.iter().map(|(_, revision)| *revision).collect::<Vec<_>>());
         let revisions = own.into_iter().map(|(id, revision)| v1::AppRevision {
             version: revision.spec.attached.as_ref().map(|attached| attached.version.clone()).unwrap_or_default(),
@@ -59,6 +60,7 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             name: name.clone(),
             revisions: revisions.collect(),
             workers,
+            versions: standings::versions(apps, name, &services, &in_use),
             releases: releases::of_newest_version(&state, name, &services),
             active: index.active(name),
             queued: index.queue(name).map_or(0, |queue| queue.len() as u64),

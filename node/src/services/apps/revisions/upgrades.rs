@@ -30,7 +30,7 @@ pub(crate) async fn prepare(
     let AppCommand::Reshape { id, revision, network } = &command else { return Ok((command, <_>::default())) };
     let found = offloading::find(cluster, id).await?;
     let target = cluster.replica.state().apps().revision(*revision).cloned();
-    let changes_versions = |session: &AppSession| session.host().is_none() && !session.binding.versions.is_empty();
+    let changes_versions = |session: &AppSession| session.host().is_none() && session.binding.has_versions();
     let found = found.filter(|(session, _)| session.revision != *revision || changes_versions(session));
     let Some(((session, own), target)) = found.zip(target) else { return Ok((command, <_>::default())) };
     let (session, spec, number) = (&*session, &*own.spec, target.number);

@@ -35,7 +35,7 @@ impl SizedChild {
         let children = parents.flat_map(|parent| {
             parent.children.sized().map(|request| {
                 let revision = apps
-                    .resolve_for(&request.app, parent.binding.pin.as_deref())
+                    .resolve_for(&request.app, parent.binding.pin.as_deref(), apps.choice_for_child(parent).as_deref())
                     .map(|(id, spec)| (id, Arc::clone(spec)))
                     .map_err(Into::into);
                 let sizes = request.sizes.clone().into_iter().collect();

@@ -52,7 +52,11 @@ pub(crate) async fn check_start(
     let (Some(signal), cluster) = (&start.signal, &service.cluster) else { return Ok(()) };
     let reaches_session = {
         let state = cluster.replica.state();
-        let name = state.apps().resolve_for(&start.app, start.pin.as_deref()).ok().map(|(_, spec)| spec.name());
+        let name = state
+            .apps()
+            .resolve_for(&start.app, start.pin.as_deref(), start.choice.as_deref())
+            .ok()
+            .map(|(_, spec)| spec.name());
         state.apps().find(&start.id).is_some_and(|it| Some(state.apps().spec_of(it).name()) == name)
             && !request.is_some_and(|request| state.has_accepted(request))
     };

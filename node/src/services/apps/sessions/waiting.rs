@@ -15,10 +15,12 @@ use crate::state::replica::Replica;
 pub(crate) fn describe(replica: &Replica, access: &Access, shown: &mut v1::AppSession) {
     let state = replica.state();
     let apps = state.apps();
-    shown.version = version(apps, shown).unwrap_or_default();
+    if shown.version.is_empty() {
+        shown.version = version(apps, shown).unwrap_or_default();
+    }
     let Some(session) = apps.find(&SessionId(shown.id.clone())).filter(|_| shown.finished_ms == 0) else { return };
     let spec = apps.spec_of(session);
-    shown.outdated = apps.latest(&spec.app).is_some_and(|(latest, _)| latest != session.revision);
+    shown.outdated = apps.latest(&spec.app).is_some() && !apps.takes_sessions(session.revision);
     shown.retrying = Retrying::of(session).map(|retry| v1::AppRetry {
         role: session.network(spec).role_name(retry.role).to_owned(),
         step: retry.step,

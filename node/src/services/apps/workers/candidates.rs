@@ -81,7 +81,8 @@ async fn revision(
     if roles.is_empty() {
         return Err(RequestError::invalid("a candidate has to name its roles"));
     }
-    let worker = v1::RegisterWorkerRequest { revision, roles, version: format!("candidate-{nonce:x}"), run: 0 };
+    let worker =
+        v1::RegisterWorkerRequest { revision, roles, version: format!("candidate-{nonce:x}"), run: 0, code: 0 };
     registration::revision(cluster, caller, worker, true).await
 }
 

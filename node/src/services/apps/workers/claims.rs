@@ -8,6 +8,7 @@ use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::attachment::{Bearer, CandidateId, RunId, Service, WorkerClaim, WorkerRefusal};
 use rekindle_statemachine::apps::limits::{LABEL_BYTES, VERSION_BYTES};
 use rekindle_statemachine::apps::model::{Limit, Policy};
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::printable::excerpt;
 use serde::{Deserialize, Serialize};
 
@@ -38,14 +39,23 @@ struct RegisteredService {
     candidate: Option<CandidateId>,
     #[serde(default)]
     limits: BTreeMap<String, Limit>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    code: String,
     #[serde(skip)]
     rank: u64,
+    #[serde(skip)]
+    age: u64,
+    #[serde(skip)]
+    is_withdrawn: bool,
+    #[serde(skip)]
+    superseded: BTreeSet<u64>,
 }
 
-/// The service as its agent learns of it.
+/// The service with what its app's rollout has decided about it.
 pub(crate) fn granted(state: &StateMachine, service: &Service) -> Service {
     let rollout = state.apps().rollout(&service.app).filter(|_| service.run.is_none());
-    Service { rank: rollout.map_or(0, |rollout| rollout.rank(&service.version, &service.roles)), ..service.clone() }
+    let granted = rollout.map_or_else(|| service.clone(), |rollout| rollout.apply_to(service));
+    if state.level().has(Feature::Releases) { granted } else { Service { age: 0, code: String::new(), ..granted } }
 }
 
 pub(crate) fn admit(state: &StateMachine, claim: WorkerClaim, now_ms: u64) -> Result<Worker, WorkerRefusal> {
@@ -59,7 +69,7 @@ pub(crate) fn admit(state: &StateMachine, claim: WorkerClaim, now_ms: u64) -> Re
     let fits = |Registration { service, .. }: &Registration| {
         service.app == claim.app
             && service.roles == claim.roles
-            && service.version.len() <= VERSION_BYTES
+            && service.version.len().max(service.code.len()) <= VERSION_BYTES
             && service.check_limits().is_ok()
     };
     let Registration { service, revision } =
@@ -71,7 +81,7 @@ pub(crate) fn admit(state: &StateMachine, claim: WorkerClaim, now_ms: u64) -> Re
         return Err(WorkerRefusal::Unregistered("the cluster no longer has the worker's revision".to_owned()));
     }
     let name = excerpt(&claim.name, LABEL_BYTES);
-    Ok(Worker { name, bearer: claim.bearer, service: Arc::new(service), is_leaving: claim.is_leaving })
+    Ok(Worker { name, bearer: claim.bearer, service: Arc::new(granted(state, &service)), is_leaving: claim.is_leaving })
 }
 
 /// Checks a worker's token against the current state.

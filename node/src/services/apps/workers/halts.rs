@@ -1,11 +1,12 @@
-//! Marks a session as stranded if each of its roles has workers, but their versions have no protocol in common that it
-//! fits.
+//! Marks a session as stranded if each of its roles has workers, but no trial can run: their versions have no protocol in common that it
+//! fits, or they are older than a patch in its checkpoint.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use rekindle_statemachine::apps::Apps;
-use rekindle_statemachine::apps::attachment::Service;
+use rekindle_statemachine::apps::attachment::{Mismatch, Service};
+use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::{Binding, SessionHead};
 use tokio::time::Instant;
 
@@ -29,7 +30,7 @@ pub(super) fn note(hub: &AppHub, apps: &Apps, session: &SessionHead, absent_sinc
     }
     if let Some(found) = found {
         let (app, id, reason) = (&found.app, &found.id.0, &found.reason);
-        tracing::warn!(app, session = id, reason, "the services of a session have different protocols");
+        tracing::warn!(app, session = id, reason, "no worker can continue a session");
         stranded.insert(generation, found);
     } else {
         stranded.remove(&generation);
@@ -41,29 +42,54 @@ pub(super) fn note(hub: &AppHub, apps: &Apps, session: &SessionHead, absent_sinc
 /// `None` if a service is down, or if the session only waits to move back to an earlier version.
 fn diagnose(apps: &Apps, session: &SessionHead, services: &[Arc<Service>]) -> Option<Stranded> {
     let spec = apps.spec_of(session);
-    let has_workers = |role| !releases::workers_of(&spec.app, role, services).is_empty();
-    if spec.is_plain || session.binding.holder().is_some() || !spec.roles_with_code().all(has_workers) {
-        return None;
-    }
     let (id, latest) = apps.latest(&spec.app)?;
-    let next = latest.spec.workflow(&session.workflow).filter(|next| next.has_several_services())?;
-    let (revision, attached) = (latest.number, next.attached.as_ref()?);
-    let leader = attached.roles.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-    let protocol =
-        format!("the protocol of revision {revision}, which `{leader}` has in version `{}`", attached.version);
-    let obstacles = releases::obstacles(next, &Binding::default(), services, &protocol);
-    (!obstacles.is_empty() && !session.binding.is_served(spec, services)).then(|| Stranded {
+    let next = latest.spec.workflow(&session.workflow)?;
+    let (reason, outdated) = match hidden_patch(session, next, services) {
+        Some(reason) => (reason, Vec::new()),
+        None => protocols(session, (spec, next), latest.number, services)?,
+    };
+    Some(Stranded {
         app: spec.app.clone(),
         id: session.id.clone(),
         tried_at: (session.placement.epoch, session.revision),
         target: (id, Binding::default()),
-        reason: obstacles.join("; "),
+        reason,
         differs: false,
-        halt: Some(Halt {
-            revision,
-            services: releases::outdated(next, services).iter().map(releases::name).collect(),
-        }),
+        halt: Some(Halt { revision: latest.number, services: outdated }),
         failed: Instant::now(),
         retry_delay: Duration::ZERO,
     })
+}
+
+fn hidden_patch(session: &SessionHead, next: &RevisionSpec, services: &[Arc<Service>]) -> Option<String> {
+    let binding = session.binding.for_any_version();
+    let is_stuck = |role: &&String| {
+        let checks: Vec<_> = services.iter().map(|service| binding.check(service, next, role)).collect();
+        checks.contains(&Err(Mismatch::Patch)) && !checks.contains(&Ok(()))
+    };
+    let role = binding.floors.keys().find(is_stuck)?;
+    Some(format!(
+        "role `{role}` has taken a patch before its checkpoint, so older code could skip or repeat a step; \
+         run the newer code, or `rekindle session upgrade` if the older has the patch too"
+    ))
+}
+
+/// Why the services cannot run the latest revision, and those that lack its protocol.
+fn protocols(
+    session: &SessionHead,
+    (spec, next): (&RevisionSpec, &RevisionSpec),
+    revision: u64,
+    services: &[Arc<Service>],
+) -> Option<(String, Vec<String>)> {
+    let has_workers = |role| !releases::workers_of(&spec.app, role, services).is_empty();
+    if spec.is_plain || session.binding.holder().is_some() || !spec.roles_with_code().all(has_workers) {
+        return None;
+    }
+    let attached = next.attached.as_ref().filter(|_| next.has_several_services())?;
+    let leader = attached.roles.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+    let protocol =
+        format!("the protocol of revision {revision}, which `{leader}` has in version `{}`", attached.version);
+    let obstacles = releases::obstacles(next, &Binding::default(), services, &protocol);
+    (!obstacles.is_empty() && !session.binding.is_served(spec, services))
+        .then(|| (obstacles.join("; "), releases::outdated(next, services).iter().map(releases::name).collect()))
 }

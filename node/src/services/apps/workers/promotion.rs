@@ -1,4 +1,4 @@
-//! Keeps each app's latest revision at the newest one that has workers. While none has any, the latest stays as it is.
+//! Keeps each app's latest revision at the newest eligible one that has workers. While none has any, the latest stays as it is.
 //!
 //! A call of `app.run` replaces only the revision of another call.
 
@@ -12,12 +12,14 @@ use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::{Mismatch, Service};
 use rekindle_statemachine::apps::command::{AppCommand, Refusal};
 use rekindle_statemachine::apps::model::{Binding, Rollout};
+use rekindle_statemachine::apps::revision::rollout::DEFAULT_VERSION;
 use rekindle_statemachine::apps::revision::{Policy, RevisionId, RevisionSpec};
 use rekindle_statemachine::command::{Command, Rejection, Reply};
+use rekindle_statemachine::features::Feature;
 use tokio::time::{Instant, sleep};
 
 use super::borrowing::{self, has_workflow, has_workflows_of};
-use super::registration::DEFAULT_VERSION;
+use super::claims;
 use crate::runtime::threads::run_blocking;
 use crate::services::cluster::ClusterService;
 
@@ -100,10 +102,13 @@ async fn store_rollout(
             rollout.add(&Service::of(&revision.spec));
         }
     }
-    if let Some(new) = new {
-        rollout.register(new, services, now);
-    }
     rollout.observe(&present, now);
+    if cluster.replica.state().level().has(Feature::Releases) {
+        if let Some(new) = new {
+            rollout.note_start(new, services);
+        }
+        rollout.observe_builds(&present, now);
+    }
     if rollout != stored {
         propose(cluster, AppCommand::Rollout(app.to_owned(), Box::new(rollout))).await?;
     }
@@ -117,10 +122,14 @@ async fn promote(
     services: &[Arc<Service>],
     is_patient: bool,
 ) -> Result<bool, RequestError> {
+    let grant = |service: &Arc<Service>| Arc::new(claims::granted(&cluster.replica.state(), service));
+    let services = &services.iter().map(grant).collect::<Vec<_>>();
     store_policies(cluster, app, services).await;
     let apps = cluster.replica.state().apps().clone();
     let Some((current, latest)) = apps.latest(app) else { return Ok(false) };
-    let (runs, served): (Vec<_>, Vec<_>) = led(&apps, app, services).into_iter().partition(|(_, it)| it.is_from_run());
+    let (runs, mut served): (Vec<_>, Vec<_>) =
+        led(&apps, app, services).into_iter().partition(|(_, it)| it.is_from_run());
+    served.retain(|(_, spec)| is_eligible(&apps, spec));
     let Some((mut chosen, base)) = successor(&latest.spec, &served, services) else {
         let mut able = runs.iter().filter(|(_, it)| is_complete(it, services)).map(|(id, _)| *id);
         if let Some(run) =
@@ -148,7 +157,9 @@ async fn promote(
 
 async fn store_policies(cluster: &ClusterService, app: &str, services: &[Arc<Service>]) {
     let apps = cluster.replica.state().apps().clone();
-    let newest = led(&apps, app, services).into_iter().rfind(|(_, it)| !it.is_from_run()).map(|(id, _)| id);
+    let served = led(&apps, app, services).into_iter().filter(|(_, it)| !it.is_from_run());
+    let (eligible, others): (Vec<_>, Vec<_>) = served.partition(|(_, spec)| is_eligible(&apps, spec));
+    let newest = eligible.last().into_iter().chain(others.last()).map(|(id, _)| *id);
     let runs = services.iter().filter(|service| service.run.is_some());
     let bases: BTreeSet<_> = runs.filter_map(|run| revision_of_run(&apps, run, services)).chain(newest).collect();
     for id in bases {
@@ -156,6 +167,11 @@ async fn store_policies(cluster: &ClusterService, app: &str, services: &[Arc<Ser
             deploy(cluster, spec).await;
         }
     }
+}
+
+fn is_eligible(apps: &Apps, spec: &RevisionSpec) -> bool {
+    let known = apps.rollout(&spec.app).zip(spec.attached.as_ref());
+    known.is_none_or(|(rollout, attached)| rollout.is_eligible(&attached.version, &attached.roles))
 }
 
 /// Finds or adds a revision that the leader has derived.
@@ -192,7 +208,7 @@ pub(super) fn is_complete(revision: &RevisionSpec, services: &[Arc<Service>]) ->
     revision.protocols().all(|spec| spec.is_served_by(services))
 }
 
-fn present(cluster: &ClusterService) -> Vec<Arc<Service>> {
+pub(super) fn present(cluster: &ClusterService) -> Vec<Arc<Service>> {
     // A worker connects before it stops being expected, so this order misses none.
     let mut services = cluster.replica.apps().rollouts.expected();
     services.extend(cluster.replica.apps().services());

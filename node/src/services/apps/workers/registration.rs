@@ -9,11 +9,13 @@ use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::{RunId, Service};
 use rekindle_statemachine::apps::command::{AppCommand, AppReply};
+use rekindle_statemachine::apps::revision::rollout::DEFAULT_VERSION;
 use rekindle_statemachine::apps::revision::{RevisionSpec, unknown_role};
 use rekindle_statemachine::command::Duty;
+use rekindle_statemachine::features::Feature;
 
 use super::claims::Registration;
-use super::{borrowing, promotion, status};
+use super::{borrowing, promotion, standings, status};
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::revisions::manifest::{self, Coverage};
 use crate::services::apps::revisions::{machines, sizes};
@@ -22,7 +24,6 @@ use crate::services::apps::sessions::interface;
 use crate::services::authorization::{Caller, serving_refusal};
 use crate::services::cluster::ClusterService;
 
-pub(super) const DEFAULT_VERSION: &str = "default";
 /// Each worker holds a connection to this many agents at most.
 const MAX_AGENTS: usize = 8;
 /// A registration must fit into a worker's first frame.
@@ -35,9 +36,11 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
     commit: impl FnOnce(AppCommand) -> F,
 ) -> Result<v1::RegisterWorkerReply, RequestError> {
     let run = (request.run != 0).then_some(RunId(request.run));
+    let is_unnamed = run.is_none() && ["", DEFAULT_VERSION].contains(&request.version.as_str());
+    let code = (is_unnamed && request.code != 0).then(|| manifest::digest_name(&request.code.to_le_bytes()));
     let own = revision(cluster, caller, request, false).await?;
     let own = if run.is_some() { own.into_run() } else { own };
-    let service = Service { run, limits: own.limits.clone(), ..Service::of(&own) };
+    let service = Service { run, limits: own.limits.clone(), code: code.unwrap_or_default(), ..Service::of(&own) };
     let warnings = own.schedules.iter().filter_map(schedules::warning).chain(ignored_option(cluster, &own)).collect();
     let mut reply =
         v1::RegisterWorkerReply { app: own.app.clone(), warnings, is_run: run.is_some(), ..Default::default() };
@@ -49,6 +52,9 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
     let leads =
         service.roles.is_empty() || leading_role(latest.unwrap_or(&own)).is_some_and(|role| service.has_role(role));
     reply.warnings.extend(latest.filter(|_| !leads || run.is_some()).and_then(|it| overridden_limit(it, &service)));
+    if leads && run.is_none() && cluster.replica.state().level().has(Feature::Releases) {
+        check_deployed(&apps, &service)?;
+    }
     let spec = match latest {
         _ if leads => Some(own),
         Some(latest) if !is_known(&apps, &service) && (run.is_none() || latest.is_from_run()) => {
@@ -62,8 +68,26 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
         (reply.revision, reply.created) = (revision, created);
     }
     reply.registration = encode(&service, reply.revision)?;
-    promotion::register(cluster, service).await?;
+    promotion::register(cluster, service.clone()).await?;
+    reply.warnings.extend(standings::restriction(cluster.replica.state().apps(), &service).filter(|_| run.is_none()));
     Ok(reply)
+}
+
+/// Refuses a worker that would take the new sessions of uploaded code, unless an operator has given its version a share.
+fn check_deployed(apps: &Apps, service: &Service) -> Result<(), RequestError> {
+    let app = &service.app;
+    let is_deployed = apps.latest(app).is_some_and(|(_, latest)| !latest.spec.is_attached());
+    let canary = apps.rollout(app).and_then(|rollout| rollout.canary(&service.roles));
+    // A version from before the deployment still has its own sessions.
+    let is_earlier = apps.revisions_of(app).any(|(_, revision)| service.leads(&revision.spec));
+    if !is_deployed || is_earlier || canary.is_some_and(|(version, _)| version.name == service.version) {
+        return Ok(());
+    }
+    Err(RequestError::invalid(format!(
+        "app `{app}` is deployed, so this process may not serve it\n\
+         hint: to start sessions, use a client; to move the app into your own processes, run \
+         `rekindle app release {app} VERSION --share 0`, serve it with that version, and release it"
+    )))
 }
 
 fn overridden_limit(latest: &RevisionSpec, service: &Service) -> Option<String> {
@@ -182,8 +206,14 @@ pub(super) fn encode(service: &Service, revision: u64) -> Result<String, Request
 
 /// Chooses by rendezvous hashing, so that all services of an app meet, and few connections change when an agent does.
 pub(crate) fn agents(cluster: &ClusterService, access: &Access, app: &str) -> v1::LocateAgentsReply {
-    let warning = status::stranded_warning(&cluster.replica, access, app);
-    let (offers, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
+    let mut warning = status::stranded_warning(&cluster.replica, access, app);
+    let services = cluster.replica.apps().services();
+    let now = cluster.replica.now();
+    let offers = cluster.replica.apps().hosts();
+    let state = cluster.replica.state();
+    if warning.is_empty() {
+        warning = standings::overlap_warning(state.apps(), app, &services, now).unwrap_or_default();
+    }
     let open =
         offers.iter().filter(|offer| state.holds_lease(&offer.host) && state.duty(&offer.host.agent) == Duty::Open);
     let mut agents: Vec<_> = open.filter_map(|offer| state.agent(&offer.host.agent)).collect();

@@ -73,6 +73,11 @@ pub(super) fn absence(spec: &RevisionSpec, binding: &Binding, role: &str, servic
     for service in services {
         match binding.check(service, spec, role).err()? {
             Mismatch::Role | Mismatch::Version => {}
+            Mismatch::Withdrawn => detail = format!(": version `{}` is withdrawn", service.name()),
+            Mismatch::Superseded => {
+                detail = format!(": `{}` is older than code that may be restarting", service.name())
+            }
+            Mismatch::Patch => detail = format!(": its checkpoint has a patch that `{}` may lack", service.name()),
             Mismatch::Machine => {
                 detail = format!(": the attached one lacks this {kind}, or has another protocol for it");
             }
@@ -129,7 +134,7 @@ pub(crate) fn workers(hub: &AppHub, app: &str, revisions: &[&Revision]) -> Vec<v
         let served = revisions.iter().filter(|revision| revision.spec.protocols().any(runs_a_role));
         let row = rows.entry((worker.name.clone(), service.manifest)).or_insert_with(|| v1::AppWorker {
             name: worker.name.clone(),
-            version: service.version.clone(),
+            version: service.name().to_owned(),
             roles: service.roles.iter().cloned().collect(),
             agents: Vec::new(),
             revisions: served.map(|revision| revision.number).collect(),

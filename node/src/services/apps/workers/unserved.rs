@@ -7,8 +7,8 @@ use std::time::Duration;
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::Service;
 use rekindle_statemachine::apps::revision::RevisionId;
-use rekindle_statemachine::apps::session::{Binding, SessionHead};
-use rekindle_statemachine::apps::successors::destination;
+use rekindle_statemachine::apps::session::{Binding, Phase, SessionHead};
+use rekindle_statemachine::apps::successors::{destination, is_withdrawn};
 use rekindle_statemachine::ids::{Generation, SessionId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -150,8 +150,8 @@ struct Survey<'a> {
     services: Vec<Arc<Service>>,
     known: &'a Absences,
     now: Instant,
-    /// By class, and by whether the session has run.
-    standings: BTreeMap<(ClassRef<'a>, bool), Standing>,
+    /// By class, and by whether the session has run and is ready to run.
+    standings: BTreeMap<(ClassRef<'a>, [bool; 2]), Standing>,
 }
 
 struct Standing {
@@ -170,12 +170,16 @@ impl<'a> Survey<'a> {
 
     fn standing(&mut self, session: &'a SessionHead) -> &Standing {
         let (revision, workflow, binding) = (&session.revision, &session.workflow, &session.binding);
-        let key = ((*revision, workflow.as_str(), binding), session.placement.epoch.0 > 0);
+        let key = (
+            (*revision, workflow.as_str(), binding),
+            [session.placement.epoch.0 > 0, session.lifecycle.phase == Phase::Ready],
+        );
         self.standings.entry(key).or_insert_with(|| {
             let is_absent = !binding.is_served(self.apps.spec_of(session), &self.services);
             let known = || self.known.get(&(*revision, workflow.clone(), binding.clone())).copied();
             let absent_since = is_absent.then(|| known().unwrap_or(self.now));
-            let is_overdue = absent_since.is_some_and(|since| self.now >= since + ABSENCE_TIMEOUT);
+            let is_overdue = absent_since
+                .is_some_and(|since| self.now >= since + ABSENCE_TIMEOUT || is_withdrawn(self.apps, session));
             let find = || destination(self.apps, session, &self.services, self.cluster.replica.now());
             Standing { absent_since, is_overdue, destination: is_overdue.then(find).flatten() }
         })

@@ -43,8 +43,15 @@ pub struct Service {
     /// Set if its only worker is a candidate. It runs only the roles that a revision's copy reserves for it.
     pub candidate: Option<CandidateId>,
     pub limits: BTreeMap<String, Limit>,
-    /// In a grant: higher for a newer version of the service.
+    /// Without a named version: the name of its code's digest. Empty if its SDK has none.
+    pub code: String,
+    /// Higher for a version that roles prefer. The app's rollout sets this field and the following ones.
     pub rank: u64,
+    /// Higher for newer code, and 0 if that is unknown.
+    pub age: u64,
+    pub is_withdrawn: bool,
+    /// The machines that newer code runs in its place.
+    pub superseded: BTreeSet<u64>,
 }
 
 /// Why a service cannot run a role.
@@ -52,6 +59,11 @@ pub struct Service {
 pub enum Mismatch<'a> {
     Role,
     Version,
+    Withdrawn,
+    /// Newer code runs the role.
+    Superseded,
+    /// The role's checkpoint has a patch that this older code may lack.
+    Patch,
     Machine,
     /// The service recovers the role with this policy, and the revision with another.
     Policy(Policy),
@@ -72,6 +84,20 @@ impl Service {
             }
         }
         Service { app: revision.app.clone(), version, roles, manifest, machines, consents, ..Service::default() }
+    }
+
+    /// Whether a worker has attached with this registration. Below feature level 12, its grant has no `code`.
+    pub fn is_granted_as(&self, granted: &Service) -> bool {
+        self.app == granted.app
+            && self.manifest == granted.manifest
+            && self.run == granted.run
+            && self.candidate == granted.candidate
+            && (self.code == granted.code || granted.code.is_empty())
+    }
+
+    /// Its version as operators see it.
+    pub fn name(&self) -> &str {
+        if self.code.is_empty() { &self.version } else { &self.code }
     }
 
     pub fn has_role(&self, role: &str) -> bool {
@@ -101,6 +127,12 @@ impl Service {
         }
         let machine = attached.machines.get(role).ok_or(Mismatch::Role)?;
         let policy = *self.machines.get(machine).ok_or(Mismatch::Machine)?;
+        if self.is_withdrawn {
+            return Err(Mismatch::Withdrawn);
+        }
+        if self.superseded.contains(machine) {
+            return Err(Mismatch::Superseded);
+        }
         if version.is_none() && policy != spec.policy(role) {
             return Err(Mismatch::Policy(policy));
         }
@@ -143,6 +175,16 @@ impl RevisionSpec {
 
     pub fn has_several_services(&self) -> bool {
         self.attached.as_ref().is_some_and(|attached| !attached.roles.is_empty())
+    }
+
+    /// The roles of the service whose version is the revision's; empty if that has all.
+    pub fn leading_roles(&self) -> BTreeSet<String> {
+        self.attached.as_ref().map(|attached| attached.roles.clone()).unwrap_or_default()
+    }
+
+    /// Whether a role runs in the revision's own version.
+    pub fn leads_with(&self, role: &str) -> bool {
+        self.attached.as_ref().is_none_or(|attached| attached.roles.is_empty() || attached.roles.contains(role))
     }
 
     /// The specs that the revision's sessions follow.

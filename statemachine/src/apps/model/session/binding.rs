@@ -7,6 +7,7 @@ use rekindle_protocol::network::declared_name;
 use serde::{Deserialize, Serialize};
 
 use crate::apps::model::revision::attached::{Mismatch, RunId, Service};
+use crate::apps::model::revision::rollout::DEFAULT_VERSION;
 use crate::apps::model::{RevisionId, RevisionSpec};
 use crate::ids::SessionId;
 
@@ -16,6 +17,29 @@ pub struct Binding {
     pub pin: Option<Box<Pin>>,
     /// For each role outside the leading service, the version in which it has last run.
     pub versions: BTreeMap<String, String>,
+    /// It has started by a [`Choice`], which its children in the same app follow.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_chosen: bool,
+    /// By role.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub floors: BTreeMap<String, Floor>,
+}
+
+/// The versions in which a session starts, instead of the current ones.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Choice {
+    pub revision: RevisionId,
+    /// As in [`Binding::versions`].
+    pub versions: BTreeMap<String, String>,
+}
+
+/// The oldest code that may continue a role.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Floor {
+    /// As in [`Service::age`].
+    pub age: u64,
+    /// The number of patches that the role had taken then.
+    pub patches: usize,
 }
 
 /// Ties a session and its descendants to one call of `app.run`.
@@ -46,9 +70,28 @@ impl Binding {
         self.pin.as_deref().filter(|pin| pin.is_held)
     }
 
+    /// Whether it ties the session to some code that an upgrade need not keep.
+    pub fn has_versions(&self) -> bool {
+        !self.versions.is_empty() || self.is_chosen || !self.floors.is_empty()
+    }
+
     #[must_use]
     pub fn without_versions(&self) -> Binding {
-        Binding { pin: self.pin.clone(), versions: BTreeMap::new() }
+        Binding { pin: self.pin.clone(), ..Binding::default() }
+    }
+
+    /// What holds in any version to which the session moves by itself.
+    #[must_use]
+    pub fn for_any_version(&self) -> Binding {
+        Binding { floors: self.floors.clone(), ..self.without_versions() }
+    }
+
+    /// The session's named versions: the app's under the empty key, and those of other services by role.
+    pub fn named_versions(&self, spec: &RevisionSpec) -> BTreeMap<String, String> {
+        let own = spec.attached.as_ref().map_or(&spec.version, |attached| &attached.version);
+        let all = self.versions.iter().map(|(role, version)| (role.as_str(), version)).chain([("", own)]);
+        let named = all.filter(|(_, version)| !version.is_empty() && *version != DEFAULT_VERSION);
+        named.map(|(role, version)| (role.to_owned(), version.clone())).collect()
     }
 
     /// The version that a role's worker must have. A session that no trial can judge is not bound to those of other services.
@@ -70,7 +113,9 @@ impl Binding {
         if self.version_of(spec, role).is_some_and(|version| version != service.version) {
             return Err(Mismatch::Version);
         }
-        service.check(spec, role)
+        service.check(spec, role)?;
+        let is_older = self.floors.get(role).is_some_and(|floor| (1..floor.age).contains(&service.age));
+        if is_older { Err(Mismatch::Patch) } else { Ok(()) }
     }
 
     pub fn admits(&self, service: &Service, spec: &RevisionSpec, role: &str) -> bool {

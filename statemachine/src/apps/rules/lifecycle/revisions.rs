@@ -1,13 +1,16 @@
 //! Deploys and deletes revisions.
 //!
-//! An uploaded revision becomes the latest at once. An attached one waits until the leader promotes it, and outlasts its sessions.
+//! An uploaded revision becomes the latest at once, unless its app has a canary. The previous one is kept for a rollback. An attached
+//! revision waits until the leader promotes it, and outlasts its sessions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::schedule_states;
 use crate::apps::model::revision::unknown_app;
-use crate::apps::model::{App, AppEffect, Revision, RevisionId, RevisionSpec, Rollout, limits};
+use crate::apps::model::{App, AppEffect, Revision, RevisionId, RevisionSpec, Rollout, VersionRelease, limits};
 use crate::apps::rules::context::ApplyContext;
+use crate::apps::state::Apps;
 use crate::reply::{AppReply, Refusal};
 
 pub(crate) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -> Result<AppReply, Refusal> {
@@ -47,10 +50,33 @@ pub(crate) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -
             context.state.revisions.remove(old);
         }
         context.effects.push(AppEffect::RevisionsChanged);
+    } else if latest.is_some() && is_held_back(context.state, spec) {
+        context.effects.push(AppEffect::RevisionsChanged);
+        collect_uploads(context, &spec.app);
     } else {
         make_latest(context, id, spec);
     }
     Ok(AppReply::Deployed { revision: number, created: true })
+}
+
+/// Whether a canary keeps uploaded code from becoming the latest.
+fn is_held_back(apps: &Apps, spec: &RevisionSpec) -> bool {
+    let canary = apps.rollout(&spec.app).and_then(|rollout| rollout.canary(&BTreeSet::new()));
+    canary.is_some_and(|(_, canary)| canary.current != spec.version)
+}
+
+pub(crate) fn release(context: &mut ApplyContext<'_>, release: &VersionRelease) -> Result<AppReply, Refusal> {
+    let (current, _) = context.state.latest(&release.app).ok_or_else(|| unknown_app(&release.app))?;
+    let id = release.latest.unwrap_or(current);
+    let revision = context.state.revision(id).filter(|revision| revision.spec.app == release.app);
+    let spec = Arc::clone(&revision.ok_or(Refusal::Stale)?.spec);
+    store_rollout(context, &release.app, &release.rollout)?;
+    if id == current {
+        collect_uploads(context, &release.app);
+    } else {
+        make_latest(context, id, &spec);
+    }
+    Ok(AppReply::Done)
 }
 
 pub(crate) fn promote(context: &mut ApplyContext<'_>, id: RevisionId) -> Result<AppReply, Refusal> {
@@ -95,6 +121,29 @@ fn make_latest(context: &mut ApplyContext<'_>, id: RevisionId, spec: &RevisionSp
     if let Some(old) = before.latest {
         collect(context, old);
     }
+    collect_uploads(context, &spec.app);
+}
+
+/// Deletes the uploaded revisions of an app that have been kept for a release, and no longer are.
+fn collect_uploads(context: &mut ApplyContext<'_>, app: &str) {
+    let named = context.state.revisions_of(app).filter(|(_, revision)| !revision.spec.version.is_empty());
+    for id in named.map(|(id, _)| id).collect::<Vec<_>>() {
+        collect(context, id);
+    }
+}
+
+/// Whether an operator may still release an uploaded revision: it is the newest of a canary, or the one to which a rollback returns.
+fn is_kept(apps: &Apps, app: &str, id: RevisionId) -> bool {
+    let Some((_, latest)) = apps.latest(app) else { return false };
+    let others = || {
+        let named = apps.revisions_of(app).filter(|(_, revision)| !revision.spec.version.is_empty());
+        named.filter(|(_, revision)| revision.version() != latest.version())
+    };
+    let is_withdrawn = |version: &str| apps.rollout(app).is_some_and(|it| it.is_withdrawn(version, &BTreeSet::new()));
+    let canary = others().filter(|(id, _)| apps.takes_sessions(*id)).last();
+    let previous =
+        others().filter(|(id, _)| !apps.takes_sessions(*id)).max_by_key(|(_, it)| !is_withdrawn(&it.spec.version));
+    [canary, previous].into_iter().flatten().any(|(kept, _)| kept == id)
 }
 
 pub(crate) fn delete_app(context: &mut ApplyContext<'_>, name: &str) -> Result<AppReply, Refusal> {
@@ -103,6 +152,7 @@ pub(crate) fn delete_app(context: &mut ApplyContext<'_>, name: &str) -> Result<A
     app.ticks.clear();
     context.effects.push(AppEffect::RevisionsChanged);
     collect(context, latest);
+    collect_uploads(context, name);
     for version in idle_versions(context, Some(name)) {
         collect(context, version);
     }
@@ -117,8 +167,12 @@ pub(crate) fn collect(context: &mut ApplyContext<'_>, id: RevisionId) {
     if latest == Some(id) || (latest.is_some() && revision.spec.is_attached()) {
         return;
     }
-    context.state.revisions.remove(&id);
+    // Agents end the processes of a kept revision too.
     context.effects.push(AppEffect::RevisionsChanged);
+    if is_kept(context.state, &name, id) {
+        return;
+    }
+    context.state.revisions.remove(&id);
     if latest.is_none() && context.state.revisions.values().all(|other| other.spec.app != name) {
         context.state.apps.remove(&name);
         context.state.rollouts.remove(&name);

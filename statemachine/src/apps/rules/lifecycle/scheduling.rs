@@ -177,6 +177,9 @@ pub(super) fn finish_as(
     if context.level.has(Feature::Successors) {
         details.unread = session.signals.buffered.iter().map(|signal| signal.number).collect();
     }
+    if !context.level.has(Feature::Releases) {
+        summary.versions.clear();
+    }
     summary.id = new_id.unwrap_or(summary.id);
     orphans::report(context, session, &mut summary, &mut details);
     let expires = EntryTime(context.now.0.saturating_add(revision.spec.keep_ms));

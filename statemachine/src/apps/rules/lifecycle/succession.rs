@@ -87,7 +87,7 @@ fn next_start(context: &ApplyContext<'_>, generation: Generation) -> Option<(Sta
 
 /// `None` if the workflow or a receiver is gone, or if the start's sizes were compiled for another revision.
 fn latest_for(context: &ApplyContext<'_>, session: &AppSession, start: &Start, signals: &[Signal]) -> Option<Target> {
-    let (latest, spec) = context.state.resolve_for(&start.app, start.pin.as_deref()).ok()?;
+    let (latest, spec) = context.state.resolve_for(&start.app, start.pin.as_deref(), None).ok()?;
     let network = match &start.network {
         Some((revision, network)) => (*revision == latest).then_some(network)?,
         None => spec.needs_sizes.is_empty().then_some(&spec.network)?,

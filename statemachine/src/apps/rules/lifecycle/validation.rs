@@ -116,14 +116,17 @@ impl Service {
     }
 }
 
-/// Rejects the options that only an agent's keeper can provide.
+/// Rejects an invalid version, and for attached workers the options that only an agent's keeper can provide.
 fn check_attached(revision: &RevisionSpec) -> Result<(), Refusal> {
-    let Some(attached) = &revision.attached else { return Ok(()) };
-    if attached.version.len() > limits::VERSION_BYTES || attached.version.chars().any(char::is_control) {
+    let version = revision.attached.as_ref().map_or(&revision.version, |attached| &attached.version);
+    if version.len() > limits::VERSION_BYTES || version.chars().any(char::is_control) {
         return Err(Refusal::Invalid(format!(
             "a version has at most {} bytes, without control characters",
             limits::VERSION_BYTES
         )));
+    }
+    if !revision.is_attached() {
+        return Ok(());
     }
     for (spec, role) in revision.protocols().flat_map(|spec| spec.roles.iter().map(move |role| (spec, role))) {
         let options = [

@@ -21,8 +21,8 @@ pub(crate) fn rebind(context: &mut ApplyContext<'_>, rebind: &Rebind) -> Result<
 /// Lets a session that an operator has upgraded continue in the current version of every service.
 pub(crate) fn release_versions(context: &mut ApplyContext<'_>, generation: Generation) -> Result<AppReply, Refusal> {
     let session = context.state.session(generation).ok_or(Refusal::Stale)?;
-    if session.host().is_none() && session.reshape.is_none() && !session.binding.versions.is_empty() {
-        context.change_head(generation, |session, _, _| session.binding.versions.clear())?;
+    if session.host().is_none() && session.reshape.is_none() && session.binding.has_versions() {
+        context.change_head(generation, |session, _, _| session.binding = session.binding.without_versions())?;
     }
     Ok(AppReply::Done)
 }

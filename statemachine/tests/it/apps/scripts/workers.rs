@@ -83,10 +83,7 @@ impl Script {
     fn observe(&self, new: Option<&Arc<Service>>) -> AppCommand {
         let mut rollout = self.fixture.machine.apps().rollout(APP).cloned().unwrap_or_default();
         let mut services = self.services();
-        if let Some(new) = new {
-            rollout.register(new, &services, EntryTime(self.fixture.time));
-            services.push(Arc::clone(new));
-        }
+        services.extend(new.cloned());
         rollout.observe(&services, EntryTime(self.fixture.time));
         AppCommand::Rollout(APP.to_owned(), Box::new(rollout))
     }
