@@ -1,5 +1,5 @@
 //! The layout of a session's notices between nodes and agents. It dates from before permits and outgoing signals, so grants, receipts and
-//! requests follow the fired timers.
+//! requests of both kinds follow the fired timers.
 
 use rekindle_protocol::image::RoleId;
 use serde::de::DeserializeOwned;
@@ -14,6 +14,7 @@ use crate::ids::{EntryTime, SessionId};
 const GRANT_KEY: &str = "@permit/";
 const RECEIPTS_KEY: &str = "@receipts";
 const REQUESTS_KEY: &str = "@requests";
+const CHECKPOINT_KEY: &str = "@checkpoint";
 
 fn encode_grant(Grant { role, attempt, number }: &Grant) -> (RoleId, FiredTimer) {
     (*role, FiredTimer { key: format!("{GRANT_KEY}{number}/{attempt}"), time: EntryTime::default(), outcome: None })
@@ -41,12 +42,25 @@ fn take_attachment<T: DeserializeOwned>(key: &str, fired: &mut Vec<(RoleId, Fire
 
 impl Serialize for Notices {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Notices { version, stop, cuts_replay, pause, fired, grants, receipts, signals, requests, reshape, layout } =
-            self;
+        let Notices {
+            version,
+            stop,
+            cuts_replay,
+            pause,
+            fired,
+            grants,
+            receipts,
+            signals,
+            requests,
+            reshape,
+            layout,
+            checkpoint,
+        } = self;
         let grants: Vec<_> = grants.iter().map(encode_grant).collect();
         let receipts = (!receipts.is_empty()).then(|| encode_attachment(RECEIPTS_KEY, receipts));
         let requests = (!requests.is_empty()).then(|| encode_attachment(REQUESTS_KEY, requests));
-        let fired: Vec<_> = fired.iter().chain(&grants).chain(&receipts).chain(&requests).collect();
+        let checkpoint = checkpoint.as_ref().map(|request| encode_attachment(CHECKPOINT_KEY, request));
+        let fired: Vec<_> = fired.iter().chain(&grants).chain(&receipts).chain(&requests).chain(&checkpoint).collect();
         (version, stop, cuts_replay, pause, fired, signals, reshape, layout).serialize(serializer)
     }
 }
@@ -57,6 +71,7 @@ impl<'de> Deserialize<'de> for Notices {
             Deserialize::deserialize(deserializer)?;
         let mut notices =
             Notices { version, stop, cuts_replay, pause, fired, signals, reshape, layout, ..Notices::default() };
+        notices.checkpoint = take_attachment(CHECKPOINT_KEY, &mut notices.fired);
         notices.requests = take_attachment(REQUESTS_KEY, &mut notices.fired).unwrap_or_default();
         notices.receipts = take_attachment(RECEIPTS_KEY, &mut notices.fired).unwrap_or_default();
         notices.grants = notices.fired.iter().filter_map(decode_grant).collect();
@@ -70,13 +85,15 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::apps::model::CheckpointRequest;
     use crate::reply::Refusal;
 
     #[test]
     fn receipts_and_requests_are_read_back_beside_grants() {
         let grants = vec![Grant { role: RoleId(1), attempt: "a/1".to_owned(), number: 3 }];
         let receipts = BTreeMap::from([(4, Ok(2)), (9, Err(Refusal::QueueFull("full".to_owned())))]);
-        let notices = Notices { grants, receipts, requests: vec![2, 5], ..Notices::default() };
+        let checkpoint = Some(Box::new(CheckpointRequest { number: 7, role: None, waits_for: vec!["a".to_owned()] }));
+        let notices = Notices { grants, receipts, checkpoint, requests: vec![2, 5], ..Notices::default() };
         assert_eq!(bytes::decode::<Notices>(&bytes::encode(&notices)).ok(), Some(notices));
     }
 

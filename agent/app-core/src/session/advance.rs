@@ -8,7 +8,7 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::ToWorker;
 
 use super::{Output, Session, attempts, external, inheritance, launch, relocation, reshaping, review, runner};
-use crate::supervisor::checkpoints::stable_line;
+use crate::supervisor::checkpoints::{requests, stable_line};
 use crate::supervisor::effects::{compensation, discrepancies, doubts, unrecorded, untaken};
 use crate::supervisor::{Gate, Lifecycle, Role, Slot, Stores, branches, coded_roles, dependencies, failures, rollback};
 
@@ -27,6 +27,7 @@ impl Session {
                 self.run(out);
             }
             stable_line::commit_checkpoints(&mut self.slots, &self.env, &mut self.stores);
+            requests::advance(&self.slots, &self.env, &mut self.stores);
             if !self.stores.checkpointer.needs.is_empty() {
                 self.run(out);
                 self.stores.checkpointer.needs.clear();
@@ -207,6 +208,7 @@ impl Session {
         let own = restarts
             .chain(checkpoints)
             .chain(commit)
+            .chain(self.stores.checkpointer.request_deadline().filter(|at| *at > self.env.now))
             .chain(coded_roles(&self.slots).filter_map(compensation::deadline))
             .chain(discrepancies::deadline(&self.slots, &self.env, &self.stores.calls))
             .chain(self.env.seeks_unrecorded.filter(|_| self.env.stop.is_some()))

@@ -8,6 +8,7 @@ use rekindle_wire::frames::{Restart, RestartKind};
 use super::relocation;
 use crate::interactions::Relocation;
 use crate::journal::Env;
+use crate::supervisor::checkpoints::checkpointer::saves;
 use crate::supervisor::{Lifecycle, Slot, Stores};
 
 /// The maximum number of extra rounds that stopped roles run, for peers that need their messages to reach a checkpoint.
@@ -50,7 +51,7 @@ impl Departure {
             !slot.has_stopped()
                 && slot.track.len() > 0
                 && slot.role.as_ref().is_some_and(|role| role.instance.only_receives())
-                && relocation::saves(&slot.track, env)
+                && saves(&slot.track, env)
         };
         if self.extra_rounds == MAX_EXTRA_ROUNDS
             || !slots.iter().any(Slot::has_stopped)

@@ -91,6 +91,7 @@ impl Session {
             self.stores.channels.drain = Drain::default();
         }
         self.env.reshape = reshape;
+        self.stores.checkpointer.follow(notices.checkpoint);
         self.stores.checkpointer.is_leaving &= self.residence.is_draining;
         if notices.pause {
             self.residence.release_at_checkpoints(&self.slots, &self.env, &mut self.stores.checkpointer);

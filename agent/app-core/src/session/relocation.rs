@@ -5,17 +5,9 @@ use rekindle_wire::frames::{Restart, RestartKind};
 
 use crate::interactions::Relocation;
 use crate::journal::{Env, Reporter, Track};
+use crate::supervisor::checkpoints::checkpointer::{FIRST_CHECKPOINT_TIMEOUT_MS, saves};
 use crate::supervisor::checkpoints::stable_line;
 use crate::supervisor::{Lifecycle, NEVER, Role, Slot, Stores};
-
-/// How long a draining agent waits for a role that may have no checkpoints.
-const FIRST_CHECKPOINT_TIMEOUT_MS: u64 = 2_000;
-
-/// Whether the role is known to have checkpoints.
-pub(super) fn saves(track: &Track, env: &Env) -> bool {
-    let settings = env.spec.settings(env.network.role_name(track.role));
-    track.saved().is_some() || settings.is_some_and(|settings| settings.checkpoint_interval_ms.is_some())
-}
 
 /// The time until which an agent that began draining at `since` waits for the role's checkpoint.
 pub(super) fn deadline(track: &Track, env: &Env, since: EntryTime) -> EntryTime {

@@ -5,6 +5,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Death, Event, Record, Release, Retry};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
+use rekindle_statemachine::apps::revision::widening::Scope;
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Dispute, Memo, ReplayNote};
 use rekindle_statemachine::apps::timeline::cut;
@@ -19,8 +20,6 @@ use crate::interactions::Cancel;
 use crate::interactions::matching::RAISED_MEMO;
 use crate::journal::{Env, Reporter, Violation};
 
-/// The death of an attached worker counts as this many of `max_restarts`, because its process also has other duties.
-const ATTACHED_DEATH_WEIGHT: u32 = 4;
 const STEP_NOT_REPEATED_HINT: &str = "restarts replay the failure of this step, because running it again could repeat its effect; give it \
                             `retry=` or more attempts, or make it idempotent and without a compensation";
 
@@ -101,8 +100,7 @@ fn recover(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) ->
     let (error, cause, charged, allowed) = match &failure {
         Failure::Exception { error, .. } => (error.clone(), format!("role `{name}` raised {error}"), true, u32::MAX),
         Failure::Process { cause, charged, .. } => {
-            let is_weighted = *charged && env.spec.is_attached();
-            let allowed = if is_weighted { env.spec.max_restarts / ATTACHED_DEATH_WEIGHT } else { u32::MAX };
+            let allowed = if *charged { env.spec.max_deaths() } else { u32::MAX };
             (format!("the worker {cause}"), format!("the worker of role `{name}` {cause}"), *charged, allowed)
         }
         // The same code would repeat the violation, so one retry is enough.
@@ -137,6 +135,7 @@ fn recover(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) ->
     role.restart = Some(Restart::new(kind, &cause));
 
     let on_failure = branches::on_failure(track, env);
+    let scope = scope_of(kind, (failures, allowed), on_failure.map(|(_, count)| count), env);
     let mut cause = cause;
     if track.machine(network).may_crash && on_failure.is_none() && charged && is_running && track.recorded().is_none() {
         role.restart_at(NEVER);
@@ -153,7 +152,7 @@ fn recover(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) ->
             role.restart_at(NEVER);
         }
         note_branch(&mut cause, &mut death, "the runtime took its `on failure` branch");
-    } else if failures > allowed.min(env.spec.max_restarts) && on_failure.is_none_or(|(_, count)| failures >= count) {
+    } else if scope.is_none() {
         let handling = stores.channels.last_message(&slot.track).map(|(from, number, message)| {
             format!("; its last message was `{}`, number {number} from `{}`", message.label, network.role_name(from))
         });
@@ -179,10 +178,20 @@ fn recover(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) ->
             role.steps.reruns.note(id, slot.track.events(), &retried);
             role.waited_at = Some(slot.track.end().saturating_sub(retried.len() as u64));
         }
+        slot.role.as_mut()?.setback = scope.filter(|it| *it > Scope::Line).map(|it| Setback::Widens(it, cause.clone()));
         record(slot, &mut stores.reporter, retried);
     }
     stores.reporter.report_failure(id, cause, (stores.channels.is_closed(id), death), env);
     None
+}
+
+/// How far to recover from a failure, or `None` if the session pauses. A role keeps restarting until its `on failure` branch is due.
+fn scope_of(kind: RestartKind, (failures, allowed): (u32, u32), branch_at: Option<u32>, env: &Env) -> Option<Scope> {
+    let awaits_branch = branch_at.is_some_and(|count| failures < count);
+    let excess = if awaits_branch { 0 } else { failures.saturating_sub(allowed.min(env.spec.max_restarts)) };
+    // No other role's restart corrects code that breaks the protocol or differs from its journal.
+    let may_widen = env.stop.is_none() && kind != RestartKind::Violation;
+    if may_widen { env.spec.scope(excess) } else { (excess == 0).then_some(Scope::Line) }
 }
 
 /// Pauses the session at a signal that its role cannot decode. No restart or failure branch would give the sender's value its effect.
@@ -232,7 +241,7 @@ fn interrupt_compensation(
     let cause = truncated(format!("during a rollback, the worker of role `{}` {cause}", env.network.role_name(id)));
     reporter.log(id, "error", cause.clone(), env);
     record(slot, reporter, Vec::new());
-    let is_exhausted = charged && failures > env.spec.max_restarts / ATTACHED_DEATH_WEIGHT;
+    let is_exhausted = charged && failures > env.spec.max_deaths();
     is_exhausted.then_some(Release::Paused { reason: cause, retry: None })
 }
 

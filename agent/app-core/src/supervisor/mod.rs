@@ -15,6 +15,7 @@ mod role;
 pub(crate) mod rollback;
 mod slot;
 mod stores;
+mod widening;
 
 pub(crate) use self::checkpoints::checkpointer::{Candidate, CheckpointDemand, Checkpointer};
 pub(crate) use self::checkpoints::commits::MAX_IMMEDIATE_BYTES;

@@ -8,6 +8,7 @@ use rekindle_statemachine::apps::grants::Destination;
 use rekindle_statemachine::apps::journal::{Attempt, Failures, Record, StepOutcome};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::revision::widening::Scope;
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::apps::rollback::ledger::{round_of, split_id};
 use rekindle_statemachine::ids::EntryTime;
@@ -73,6 +74,8 @@ pub(crate) struct Role {
     /// Set if its last instance was lost while it waited for a message.
     receive: Option<Box<Opening>>,
     pub(crate) failures: Failures,
+    /// The latest checkpoint that a wider recovery from its failure has discarded. Returning to it is no progress.
+    pub(super) discarded: Option<u64>,
     /// The position of its last exception, and the failed steps that may have caused it.
     blamed: (u64, Vec<FailedStep>),
     checkpoint_at: EntryTime,
@@ -97,6 +100,8 @@ pub(crate) enum Setback {
     /// Its replay differs at this position, for this reason.
     Diverged(u64, String),
     StaysDown,
+    /// Its failure, which has this cause, takes other roles back with it.
+    Widens(Scope, String),
 }
 
 #[derive(Clone, Debug)]
@@ -433,7 +438,9 @@ impl Role {
 
     /// Counts a failure and schedules the next instance. Returns the number of failures since the role last made progress.
     pub(super) fn count_failure(&mut self, track: &Track, charged: bool, now: EntryTime) -> u32 {
-        let before = if track.achievement() > self.failures.position { 0 } else { self.failures.count };
+        self.discarded.take_if(|position| track.resume_position() > *position);
+        let has_progressed = track.achievement() > self.failures.position && self.discarded.is_none();
+        let before = if has_progressed { 0 } else { self.failures.count };
         let failures = before + u32::from(charged);
         self.failures = Failures { count: failures, position: track.achievement(), is_violation: false };
         self.restart_at(backoff(failures, now).max(self.retry_at));

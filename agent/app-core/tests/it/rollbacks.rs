@@ -4,6 +4,7 @@
 mod exhaustive;
 mod model;
 mod sites;
+mod supervision;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

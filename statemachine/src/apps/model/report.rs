@@ -129,6 +129,11 @@ pub enum Record {
     /// Follows the outcome of the outgoing signal with this id, and deletes its receipt.
     #[serde(rename = "Posted")]
     OutgoingSignalEnded(String),
+    /// The roles that hold back the checkpoint request with this number. None are left once it is fulfilled.
+    Checkpointing {
+        number: u64,
+        waits_for: Vec<String>,
+    },
 }
 
 /// What follows from the stop of a role, or of one of its tasks.

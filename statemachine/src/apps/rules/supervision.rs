@@ -6,6 +6,7 @@
 //! and applies it ([`cuts`]). Operators' rewinds, repairs and forks take the same path ([`rewind`]).
 
 mod answers;
+pub(crate) mod checkpoint_requests;
 mod confirmations;
 pub(crate) mod cuts;
 pub(crate) mod journals;

@@ -14,9 +14,9 @@ use crate::apps::model::interactions::outgoing_signals::Receipt;
 use crate::apps::model::interactions::permits::Grant;
 use crate::apps::model::session::placement::{Permit, Stage};
 use crate::apps::model::{
-    AppSession, Binding, Cut, DEADLINE_KEY, Deaths, DelegationId, Event, FiredTimer, Journal, Layout, Payload, Pin,
-    REFERENCE, Record, Relocations, Report, Reruns, Reshape, Resources, RevisionId, RevisionSpec, Rollback, Rollbacks,
-    Signal, StepGrants, TraceContext,
+    AppSession, Binding, CheckpointRequest, Cut, DEADLINE_KEY, Deaths, DelegationId, Event, FiredTimer, Journal,
+    Layout, Payload, Pin, REFERENCE, Record, Relocations, Report, Reruns, Reshape, Resources, RevisionId, RevisionSpec,
+    Rollback, Rollbacks, Signal, StepGrants, TraceContext,
 };
 use crate::cluster::features::{Feature, Level};
 use crate::cluster::leases::Host;
@@ -342,6 +342,7 @@ pub struct Notices {
     pub requests: Vec<u64>,
     pub reshape: Option<Box<Reshape>>,
     pub layout: Option<Box<Layout>>,
+    pub checkpoint: Option<Box<CheckpointRequest>>,
 }
 
 impl From<&AppSession> for Notices {
@@ -371,6 +372,7 @@ impl Notices {
             requests: requests.filter(|number| *number > sent).collect(),
             reshape: session.reshape.clone(),
             layout: session.placement.layout.clone(),
+            checkpoint: session.placement.checkpoint.clone(),
         }
     }
 }

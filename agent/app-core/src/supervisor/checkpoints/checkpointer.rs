@@ -1,26 +1,35 @@
 //! The state from which the agent schedules checkpoints: which roles it is waiting for, and when the saved checkpoints are next stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::checkpoints::CheckpointRequest;
 use rekindle_statemachine::apps::journal::Checkpoint;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::Cut;
 use rekindle_statemachine::ids::EntryTime;
 
-use crate::journal::Track;
+use crate::journal::{Env, Track};
 
 pub(crate) const RECEIVER_WAIT_MS: u64 = 1_000;
+/// How long the agent waits for a role that may have no checkpoints.
+pub(crate) const FIRST_CHECKPOINT_TIMEOUT_MS: u64 = 2_000;
 /// The interval between commits, and the shorter one that applies while an output waits for a commit.
 const COMMIT_INTERVAL_MS: u64 = 250;
 const OUTPUT_INTERVAL_MS: u64 = 10;
+
+/// Whether the role is known to have checkpoints.
+pub(crate) fn saves(track: &Track, env: &Env) -> bool {
+    let settings = env.spec.settings(env.network.role_name(track.role));
+    track.saved().is_some() || settings.is_some_and(|settings| settings.checkpoint_interval_ms.is_some())
+}
 
 /// Why an early checkpoint is requested from a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CheckpointDemand {
     /// A sender is about to checkpoint, which will make this role's waiting checkpoint outdated.
     Expected,
-    /// A sender's checkpoint is waiting for this role's checkpoint.
+    /// A sender's checkpoint, or an operator, is waiting for this role's checkpoint.
     Awaited,
 }
 
@@ -37,12 +46,51 @@ pub(crate) struct Checkpointer {
     pub(crate) is_leaving: bool,
     /// Whether the log says that a checkpoint could not be stored before an effect.
     pub(crate) has_warned: bool,
+    pub(super) request: Option<Box<Request>>,
+    /// The number of the last request, which notices repeat until its fulfilment is stored.
+    last_request: u64,
+}
+
+/// An operator's request for checkpoints; see [`requests`](super::requests).
+#[derive(Debug, Default)]
+pub(super) struct Request {
+    pub(super) number: u64,
+    /// `None` stands for all roles.
+    pub(super) role: Option<String>,
+    /// When the agent began to serve it.
+    pub(super) since: Option<EntryTime>,
+    /// The positions that the stable line has to pass.
+    pub(super) positions: BTreeMap<RoleId, u64>,
+    /// The roles that have not checkpointed since then.
+    pub(super) unsaved: BTreeSet<RoleId>,
+    /// The stable line, with a value that changes whenever the line can.
+    pub(super) line: Option<((u64, u64, usize), Vec<u64>)>,
+    /// The roles that it waits for, as last reported.
+    pub(super) waits_for: BTreeSet<RoleId>,
 }
 
 impl Checkpointer {
     pub(crate) fn new(spec: &RevisionSpec, held: Vec<(RoleId, u64)>) -> Self {
         let schedule = Schedule { has_news: !held.is_empty(), held, ..Schedule::default() };
         Checkpointer { has_stable_line: !spec.policies.is_empty(), schedule, ..Checkpointer::default() }
+    }
+
+    pub(crate) fn follow(&mut self, request: Option<Box<CheckpointRequest>>) {
+        if let Some(request) = request.filter(|request| request.number > self.last_request) {
+            let CheckpointRequest { number, role, .. } = *request;
+            self.last_request = number;
+            self.request = Some(Box::new(Request { number, role, ..Request::default() }));
+        }
+    }
+
+    /// Notes a role's checkpoint, and returns whether an operator is waiting for it.
+    pub(crate) fn note_checkpoint(&mut self, role: RoleId) -> bool {
+        self.request.as_mut().is_some_and(|request| request.unsaved.remove(&role))
+    }
+
+    /// When an operator's request stops waiting for the roles that may never checkpoint.
+    pub(crate) fn request_deadline(&self) -> Option<EntryTime> {
+        Some(EntryTime(self.request.as_ref()?.since?.0 + FIRST_CHECKPOINT_TIMEOUT_MS))
     }
 
     /// Keeps a checkpoint in a session whose checkpoints wait for the stable line.

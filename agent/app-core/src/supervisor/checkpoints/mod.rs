@@ -7,4 +7,5 @@
 
 pub(crate) mod checkpointer;
 pub(crate) mod commits;
+pub(crate) mod requests;
 pub(crate) mod stable_line;

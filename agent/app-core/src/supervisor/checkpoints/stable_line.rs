@@ -72,8 +72,11 @@ pub(crate) fn store_choices(slots: &mut [Slot], env: &Env, stores: &mut Stores) 
 
 /// The stable line of the checkpoints that are committed.
 pub(crate) fn line(slots: &[Slot], env: &Env, channels: &Channels) -> Vec<u64> {
-    let points = slots.iter().map(|slot| points(&slot.track, slot.track.is_nondeterministic(), &[]));
-    rollback::trace(slots, &env.network, channels).line(&points.collect::<Vec<_>>())
+    let checkpoints = |role: RoleId| {
+        let track = &slots[role.index()].track;
+        track.is_nondeterministic().then(|| track.recovery_points(std::iter::empty()))
+    };
+    rollback::trace(slots, &env.network, channels).stable_line(checkpoints)
 }
 
 fn points(track: &Track, is_anchor: bool, tentative: &[Checkpoint]) -> Points {
@@ -256,7 +259,7 @@ pub(crate) fn commit_checkpoints(slots: &mut [Slot], env: &Env, stores: &mut Sto
         for Slot { track, candidate, .. } in &mut *slots {
             candidate.take().into_iter().for_each(|it| stores.checkpointer.keep_tentative(track, it.checkpoint));
         }
-        let is_urgent = !env.borders.is_empty();
+        let is_urgent = !env.borders.is_empty() || stores.checkpointer.request.is_some();
         return commit(slots, env, stores, is_urgent);
     }
     // Checkpoints that come faster than they are stored replace each other here, and do not fill the queue.

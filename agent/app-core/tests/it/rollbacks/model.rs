@@ -90,6 +90,11 @@ impl Instance {
         (self.has_started && !self.gone).then_some(RoleId(self.role))
     }
 
+    /// The number of messages that its role has received.
+    pub(super) fn received(&self) -> usize {
+        self.life.as_ref().map_or(0, |life| life.received.len())
+    }
+
     fn life(&mut self) -> &mut Life {
         self.life.as_mut().expect("a started instance")
     }

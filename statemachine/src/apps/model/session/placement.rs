@@ -108,6 +108,17 @@ pub struct Relocations {
     pub destinations: BTreeMap<RoleId, AgentId>,
 }
 
+/// An operator's request that roles checkpoint. It is deleted once the stable line has passed the positions that they had.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckpointRequest {
+    /// The entry that made it.
+    pub number: u64,
+    /// `None` stands for all roles.
+    pub role: Option<String>,
+    /// The roles that hold it back, as the agent has last reported them.
+    pub waits_for: Vec<String>,
+}
+
 /// A session's assignment to its home agent, and its seats on other agents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
@@ -125,6 +136,7 @@ pub struct Placement {
     pub(crate) layout: Option<Box<Layout>>,
     pub(crate) relocations: Option<Box<Relocations>>,
     pub(crate) grants: StepGrants,
+    pub(crate) checkpoint: Option<Box<CheckpointRequest>>,
 }
 
 impl Placement {

@@ -4,7 +4,7 @@
 //! move the line: messages that are received before it and sent after it.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::History;
@@ -13,6 +13,7 @@ use rekindle_protocol::network::{CRASH, Cursor, Network, Transition};
 use rekindle_protocol::recovery::line::{RoleRun, Run, recovery_line};
 use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 
+use crate::apps::model::revision::widening::Scope;
 use crate::apps::model::{Event, Journal, Progress, RevisionSpec};
 use crate::ids::EntryTime;
 
@@ -168,6 +169,24 @@ impl<'a> Trace<'a> {
             }
         });
         positions.collect()
+    }
+
+    /// The line that would result if every role failed. For a role that cannot replay, `checkpoints` returns its [`Points::checkpoints`].
+    pub fn stable_line(&self, checkpoints: impl Fn(RoleId) -> Option<Vec<u64>>) -> Vec<u64> {
+        let points = self.network.role_ids().zip(&self.timelines).map(|(role, timeline)| {
+            let checkpoints = checkpoints(role);
+            Points { bound: checkpoints.is_some().then(|| timeline.end()), checkpoints }
+        });
+        self.line(&points.collect::<Vec<_>>())
+    }
+
+    /// The roles that a recovery of this scope includes after the failure of some. With [`Scope::Line`], those that it may roll back.
+    pub fn roles_in(&self, scope: Scope, spec: &RevisionSpec, failed: &[RoleId]) -> BTreeSet<RoleId> {
+        if scope == Scope::All {
+            return self.network.role_ids().collect();
+        }
+        let failures = failed.iter().map(|role| (*role, self.states.get(role.index()).copied().flatten()));
+        spec.recovery_table_for(self.network).affected(failures)
     }
 
     /// Converts a role to the input of the recovery algorithm. The order of its messages is known, so a single state with one edge for each

@@ -1,12 +1,17 @@
 //! Checks the recovery that an agent has decided, before the nodes store it: it must leave no message received but unsent, and may roll
-//! back only the roles that the recovery table allows for that failure.
+//! back only the roles that the recovery table allows for that failure. A wider recovery needs an app that asks for it, and enough
+//! failures, and ends at the stable line.
 
 use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
 
+use super::checkpoint_requests::stable_line;
 use super::trace::{Timeline, Trace};
-use crate::apps::model::{AppSession, Change, Cut, Origin, Pause, Phase, Record, RevisionSpec, Rollback, truncated};
+use crate::apps::model::revision::widening::Scope;
+use crate::apps::model::{
+    AppSession, Change, Cut, Origin, Pause, Phase, Reason, Record, RevisionSpec, Rollback, truncated,
+};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::flow::remnants;
 use crate::apps::rules::placement::follow_leases;
@@ -29,7 +34,10 @@ pub(crate) fn check(session: &AppSession, spec: &RevisionSpec, record: &Record) 
     let journals: Vec<_> = session.past.roles.iter().map(|role| &role.journal).collect();
     let trace = Trace::of(spec, session.network(spec), &journals);
     check_messages(&trace, &rollback.cuts)
-        .and_then(|()| check_rows(&trace, spec, rollback))
+        .and_then(|()| match rollback.cuts.iter().map(scope_of).max() {
+            None | Some(Scope::Line) => check_rows(&trace, spec, rollback),
+            Some(scope) => check_widened(session, &trace, spec, (rollback, scope)),
+        })
         .map_err(|cause| WrongCut { origin: rollback.origin, cause })
 }
 
@@ -73,8 +81,7 @@ fn check_rows(trace: &Trace<'_>, spec: &RevisionSpec, rollback: &Rollback) -> Re
     if rollback.origin != Origin::Failure {
         return Ok(());
     }
-    let failures = rollback.failed.iter().map(|role| (*role, trace.states.get(role.index()).copied().flatten()));
-    let allowed = spec.recovery_table_for(trace.network).affected(failures);
+    let allowed = trace.roles_in(Scope::Line, spec, &rollback.failed);
     let Some(cut) = rollback.cuts.iter().find(|cut| !allowed.contains(&cut.role)) else { return Ok(()) };
     let failed: Vec<&str> = rollback.failed.iter().map(|role| trace.network.role_name(*role)).collect();
     if failed.is_empty() {
@@ -85,6 +92,42 @@ fn check_rows(trace: &Trace<'_>, spec: &RevisionSpec, rollback: &Rollback) -> Re
         failed.join("`, `"),
         trace.network.role_name(cut.role)
     ))
+}
+
+fn scope_of(cut: &Cut) -> Scope {
+    if let Reason::Widened(scope) = cut.reason { scope } else { Scope::Line }
+}
+
+/// Checks that the failures justify the scope, that a role outside it goes back only for an orphan, and that none passes the stable line.
+fn check_widened(
+    session: &AppSession,
+    trace: &Trace<'_>,
+    spec: &RevisionSpec,
+    (rollback, scope): (&Rollback, Scope),
+) -> Result<(), String> {
+    let failed = rollback.failed.iter().filter_map(|role| session.past.roles.get(role.index()));
+    let widest = failed.map(|role| spec.widest_scope(role.journal.failures.count)).max();
+    if rollback.origin != Origin::Failure || widest < Some(scope) {
+        return Err("it is wider than the app's settings allow after these failures".to_owned());
+    }
+
+    let included = trace.roles_in(scope, spec, &rollback.failed);
+    let stable = stable_line(session, spec, trace);
+    let mut line: Vec<u64> = trace.timelines.iter().map(Timeline::end).collect();
+    for cut in &rollback.cuts {
+        line[cut.role.index()] = cut.to;
+    }
+    // The orphans of a role are known only if its journal can be followed to its end.
+    for cut in rollback.cuts.iter().filter(|cut| trace.states[cut.role.index()].is_some()) {
+        let name = trace.network.role_name(cut.role);
+        if cut.to < stable[cut.role.index()] {
+            return Err(format!("it takes role `{name}` back beyond the stable line"));
+        }
+        if !included.contains(&cut.role) && trace.first_orphan(cut.role, &line).is_none() {
+            return Err(format!("role `{name}` is not in the failed role's row, and has received no undone message"));
+        }
+    }
+    Ok(())
 }
 
 /// Pauses the session and ends its assignment, because the agent's copy of the journals is already cut. Returns the reply to the report.

@@ -81,6 +81,9 @@ pub(super) fn revision(input: &str, arguments: &mut Arguments<'_>) -> RevisionSp
         max_queued: arguments.number("max-queued").unwrap_or(base.max_queued),
         spread: arguments.flag("spread").then(|| "host".to_owned()),
         schedules,
+        max_restarts: arguments.number("max-restarts").map_or(base.max_restarts, |it| it.try_into().expect("a count")),
+        widens: arguments.flag("widen"),
+        restarts_all: arguments.flag("all-for-one"),
         policies: arguments.word("nondeterministic").map(|role| (role, Policy::Checkpoint)).into_iter().collect(),
         network,
         source,
@@ -167,6 +170,7 @@ impl Script {
                 let last = *self.names.iter().rfind(|(_, name)| **name == id).expect("a session").0;
                 AppCommand::Vacated(last, self.host(required(arguments, "on")))
             }
+            "checkpoint" => AppCommand::Checkpoint { id, role: arguments.word("role") },
             "restart" | "move" => {
                 let last = *self.names.iter().rfind(|(_, name)| **name == id).expect("a session").0;
                 let generation = arguments.number("generation").map_or(last, Generation);

@@ -6,9 +6,11 @@ use rekindle_protocol::network::Cursor;
 use rekindle_statemachine::apps::directive::Notices;
 use rekindle_statemachine::apps::inbox::{Listener, Note, callback_name};
 use rekindle_statemachine::apps::journal::{
-    Attempt, Checkpoint, ChildRequest, Event, Progress, Question, Record, Release, StepOutcome, StopNote, Verdict,
+    Attempt, Checkpoint, ChildRequest, Event, Failures, Progress, Question, Record, Release, StepOutcome, StopNote,
+    Verdict,
 };
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::revision::widening::Scope;
 use rekindle_statemachine::apps::rollback::effects::{Call, Detail};
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Memo, ReplayNote, Supply, Terms};
 use rekindle_statemachine::apps::rollback::{Change, Cut, Origin, Reason, Rollback};
@@ -51,6 +53,11 @@ impl Script {
             ["stopped"] => Record::Finish { result: None },
             ["returned", result] => Record::Finish { result: Some(Payload::json(result)) },
             ["failure", "of", role, "cuts", ref cuts @ ..] => self.cut(id, Some(role), cuts),
+            ["failure", "of", role, "widens", "to", scope, ref cuts @ ..] => self.widened(id, role, scope, cuts),
+            ["checkpoint", "waits", "for", ref roles @ ..] => Record::Checkpointing {
+                number: notices.checkpoint.expect("a pending request").number,
+                waits_for: roles.iter().filter(|it| **it != "nothing").map(|it| (*it).to_owned()).collect(),
+            },
             ["divergence", "cuts", ref cuts @ ..] => self.cut(id, None, cuts),
             ["rewind", "cuts", cut, ref terms @ ..] => self.rewind(id, cut, terms),
             ["repair", "cuts", cut] => self.repair(id, cut),
@@ -98,6 +105,16 @@ impl Script {
         Record::Rollback(Box::new(Change::Cut { rollback, execution: "1.1".to_owned() }))
     }
 
+    fn widened(&self, id: &SessionId, failed: &str, scope: &str, cuts: &[&str]) -> Record {
+        let mut record = self.cut(id, Some(failed), cuts);
+        if let Record::Rollback(change) = &mut record
+            && let Change::Cut { rollback, .. } = &mut **change
+        {
+            rollback.cuts[0].reason = Reason::Widened(if scope == "all" { Scope::All } else { Scope::Row });
+        }
+        record
+    }
+
     /// The terms are `undone STEP` and `supplies STEP`, for the role that is cut.
     fn rewind(&self, id: &SessionId, cut: &str, words: &[&str]) -> Record {
         let mut record = self.cut(id, None, &[cut]);
@@ -134,6 +151,10 @@ impl Script {
         let note = |note| Record::Note { role, note: Box::new(note) };
         let stopping = |note| Record::Stop { role, note: Box::new(note) };
         match *words {
+            ["has", "failed", count, "times"] => {
+                let failures = Failures { count: count.parse().expect("a count"), ..Failures::default() };
+                Record::Failed { role, failures, retried: Vec::new() }
+            }
             ["begins", step] => Record::Begin { role, attempt: attempt(step) },
             ["completes", step, "as", order] => {
                 let (value, error, time) = (Payload::json("1"), String::new(), EntryTime(self.fixture.time));

@@ -79,6 +79,7 @@ impl Script {
         words.extend(loss.map(|_| "after-loss".to_owned()));
         words.extend(notices.stop.map(|_| "stop".to_owned()));
         words.extend(notices.pause.then(|| "pause".to_owned()));
+        words.extend(notices.checkpoint.map(|it| format!("checkpoint({})", it.role.as_deref().unwrap_or("all"))));
         words.extend(notices.reshape.map(|reshape| format!("reshape(roles={})", reshape.network.roles.len())));
         words.extend(rollbacks.and_then(|it| it.request).map(|_| "rewind".to_owned()));
         words.extend(notices.signals.iter().map(|signal| format!("signal({})", signal.name())));
