@@ -46,7 +46,7 @@ pub enum WorkerAction {
         base: u64,
         /// Whether no other run of the role could act, because all had ended or were stopped.
         alone: bool,
-        /// The cause that the agent gave, if this is a restart.
+        /// The cause that the agent gave, if this is a restart. No checker reads it.
         recovery: Option<String>,
     },
     /// It received a message.
@@ -72,6 +72,8 @@ pub enum WorkerAction {
         /// Its result.
         result: Value,
     },
+    /// Its worker has dropped it, after its return or at the agent's request. A killed worker logs no end.
+    End,
 }
 
 /// The path of a session's event log.
@@ -147,7 +149,7 @@ impl EventLogWriter {
             run,
             pid,
             host: host.to_owned(),
-            what: WorkerAction::Finish { result: Value::Null },
+            what: WorkerAction::End,
         };
         Ok(EventLogWriter { file, _lock: lock, is_alone, line })
     }
@@ -165,6 +167,13 @@ impl EventLogWriter {
         let mut text = serde_json::to_vec(&self.line)?;
         text.push(b'\n');
         self.file.write_all(&text)
+    }
+}
+
+impl Drop for EventLogWriter {
+    fn drop(&mut self) {
+        // If this fails, the run looks as if it had been killed.
+        let _ = self.write(WorkerAction::End);
     }
 }
 

@@ -15,7 +15,7 @@ pub struct Reference(BTreeMap<String, Vec<WorkerAction>>);
 /// The lines of each role, in the order of its runs. A lingering run may log after its successor has started.
 fn by_role(lines: &[Line]) -> BTreeMap<&str, Vec<&Line>> {
     let mut roles: BTreeMap<&str, Vec<&Line>> = BTreeMap::new();
-    for line in lines {
+    for line in lines.iter().filter(|line| line.what != WorkerAction::End) {
         roles.entry(&line.role).or_default().push(line);
     }
     for lines in roles.values_mut() {
@@ -62,7 +62,7 @@ impl Reference {
                     WorkerAction::Receive { peer, label, payload } => {
                         channels.entry((peer, role)).or_default()[1].push((label, payload));
                     }
-                    WorkerAction::Start { .. } | WorkerAction::Finish { .. } => {}
+                    WorkerAction::Start { .. } | WorkerAction::Finish { .. } | WorkerAction::End => {}
                 }
             }
         }

@@ -1,5 +1,6 @@
 //! Checks that an upgrade is invisible to clients and workers.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use super::CheckResult;
@@ -16,16 +17,20 @@ pub fn requests<C: Debug, A>(operations: &[Operation<C, A>]) -> CheckResult {
     CheckResult::from_findings(open.map(finding).collect(), operations.len())
 }
 
-/// Checks that no worker was killed: a role may move to another agent, but none restarts after a failure.
+/// Checks that no worker was killed: a role may move to another agent, but each of its runs has ended in an orderly way
+/// before the next one starts. Each session's lines must be in order.
 pub fn workers(lines: &[Line]) -> CheckResult {
+    let mut last_lines: BTreeMap<(&str, &str), &Line> = BTreeMap::new();
     let mut findings = Vec::new();
     let mut runs = 0;
-    for Line { session, role, run, host, what, .. } in lines {
-        let WorkerAction::Start { recovery, .. } = what else { continue };
+    for line in lines {
+        let previous = last_lines.insert((&line.session, &line.role), line);
+        if !matches!(line.what, WorkerAction::Start { .. }) {
+            continue;
+        }
         runs += 1;
-        if let Some(cause) = recovery {
-            findings
-                .push(format!("run {run} of role `{role}` of session `{session}`, on {host}, is a restart: {cause}"));
+        if let Some(Line { session, role, run, host, .. }) = previous.filter(|it| it.what != WorkerAction::End) {
+            findings.push(format!("run {run} of role `{role}` of session `{session}`, on {host}, was killed"));
         }
     }
     CheckResult::from_findings(findings, runs)

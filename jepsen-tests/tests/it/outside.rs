@@ -1,6 +1,6 @@
 //! The workers' event logs are evidence that the checkers can rely on.
 
-use rekindle_jepsen::outside::{self, EventLogWriter};
+use rekindle_jepsen::outside::{self, EventLogWriter, WorkerAction};
 
 use crate::begins;
 
@@ -32,6 +32,7 @@ fn a_run_of_a_role_detects_any_other_that_is_alive() {
     assert!(!open("A").is_alone());
     assert!(open("B").is_alone());
     assert_eq!(outside::live_workers(folder.path()), [std::process::id()]);
-    let runs: Vec<u64> = outside::read(folder.path(), "s").expect("a log").iter().map(|line| line.run).collect();
-    assert_eq!(runs, [1, 2, 3, 1]);
+    let lines = outside::read(folder.path(), "s").expect("a log");
+    let ended: Vec<u64> = lines.iter().filter(|line| line.what == WorkerAction::End).map(|line| line.run).collect();
+    assert_eq!(ended, [1, 3, 1]);
 }

@@ -2,21 +2,23 @@
 
 use rekindle_jepsen::checkers::overlap::check;
 use rekindle_jepsen::outside::WorkerAction;
-use serde_json::Value;
 
 use crate::{accepts, begins, line, rejects};
 
-const ACTS: WorkerAction = WorkerAction::Finish { result: Value::Null };
-
 #[test]
 fn consecutive_runs_are_accepted() {
-    accepts(&check(&[line(1, 1, begins(0)), line(5, 1, ACTS), line(6, 2, begins(0)), line(9, 2, ACTS)]));
+    accepts(&check(&[
+        line(1, 1, begins(0)),
+        line(5, 1, WorkerAction::End),
+        line(6, 2, begins(0)),
+        line(9, 2, WorkerAction::End),
+    ]));
 }
 
 /// The lines have the same process id, because one worker hosts many runs.
 #[test]
 fn a_run_that_acts_after_its_successor_began_is_rejected() {
-    let lines = [line(1_000, 1, begins(0)), line(6_000, 2, begins(0)), line(9_000, 1, ACTS)];
+    let lines = [line(1_000, 1, begins(0)), line(6_000, 2, begins(0)), line(9_000, 1, WorkerAction::End)];
     rejects(&check(&lines), "acted 3 µs after run 2");
 }
 

@@ -9,9 +9,11 @@ use crate::{accepts, begins, get, line, operation, rejects};
 
 #[test]
 fn a_moved_role_is_accepted_and_a_killed_one_is_rejected() {
-    accepts(&workers(&[line(1, 1, begins(0)), line(2, 2, begins(24))]));
-    let restart = WorkerAction::Start { base: 24, alone: true, recovery: Some("agent `a1` was lost".to_owned()) };
-    rejects(&workers(&[line(1, 1, begins(0)), line(2, 2, restart)]), "is a restart: agent `a1` was lost");
+    accepts(&workers(&[line(1, 1, begins(0)), line(2, 1, WorkerAction::End), line(3, 2, begins(24))]));
+    rejects(
+        &workers(&[line(1, 1, begins(0)), line(3, 2, begins(24))]),
+        "run 1 of role `A` of session `s`, on a1, was killed",
+    );
 }
 
 #[test]
