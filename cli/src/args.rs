@@ -31,7 +31,6 @@ use clap::{Args, Parser, Subcommand};
 use rekindle_bench::Bench;
 use rekindle_console::terminal::format::{Colour, Format, LogFormat};
 use rekindle_net::secret::variables;
-use rekindle_proto::convert::request::session_id;
 
 use self::settings::Setting;
 
@@ -46,8 +45,8 @@ pub(crate) use self::protocol::{
     ProtocolTable, RecoveryOptions,
 };
 pub(crate) use self::recovery::Recovery;
-pub(crate) use self::run::{Crash, Run};
-pub(crate) use self::session::{ResumeFrom, Session, SessionLogs, SessionOutput, WatchFlags};
+pub(crate) use self::run::Run;
+pub(crate) use self::session::{Session, SessionLogs, SessionOutput, WatchFlags};
 pub(crate) use self::sizes::Sizes;
 pub(crate) use self::tls::{Tls, TlsCreate};
 
@@ -202,7 +201,7 @@ pub(crate) enum Command {
     /// Create TLS certificates
     #[command(subcommand)]
     Tls(Tls),
-    /// Check, analyse and register protocols
+    /// Check and analyse protocols
     #[command(subcommand)]
     Protocol(Protocol),
     /// Start, inspect and control sessions, the running instances of a protocol
@@ -217,12 +216,6 @@ pub(crate) enum Command {
     /// Run benchmarks on this machine
     #[command(subcommand)]
     Bench(Bench),
-    /// The worker of an external role
-    #[command(hide = true)]
-    Outside {
-        /// The behaviour of the worker
-        part: String,
-    },
     /// The shared worker that runs JSON-lines workers as the roles of an app
     #[command(hide = true)]
     JsonLines {
@@ -281,12 +274,6 @@ fn variable(text: &str) -> Result<(String, String), String> {
     let named = text.split_once('=').filter(|(name, _)| !name.is_empty());
     let (name, value) = named.ok_or_else(|| format!("`{text}` is not NAME=VALUE"))?;
     Ok((name.to_owned(), value.to_owned()))
-}
-
-/// Checks `--session` for a deployment file. The ids of app sessions allow more.
-pub(crate) fn check_session_name(name: Option<&str>) -> anyhow::Result<()> {
-    let checked = name.map(session_id).transpose();
-    checked.map(drop).map_err(|error| rekindle_console::exit::usage(format!("invalid value for --session: {error}")))
 }
 
 #[cfg(test)]

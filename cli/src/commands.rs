@@ -1,15 +1,11 @@
-//! The commands, by subject. [`dispatch`] chooses the engine for those that apply to both, and alone imports [`deployment`].
+//! The commands, by subject.
 
 pub(crate) mod apps;
 mod changes;
 pub(crate) mod cluster;
 mod data_dir;
 pub(crate) mod debug;
-mod deployment;
-pub(crate) mod dispatch;
-mod lookup;
 pub(crate) mod protocol;
-mod relocate;
 
 use std::time::Duration;
 
@@ -25,8 +21,6 @@ use crate::args::Global;
 /// Minimum request timeout for the embedded cluster. A busy machine may need longer to elect a leader than `--timeout`,
 /// which is meant for remote clusters; the user can interrupt the wait.
 const EMBEDDED_TIMEOUT: Duration = Duration::from_secs(120);
-/// Matches whichever session has the name.
-const ANY_GENERATION: u64 = 0;
 
 /// A client for the cluster that the flags name.
 fn client(global: &Global) -> Result<Client> {

@@ -77,20 +77,19 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Embedded(embedded) => commands::apps::shared::run(&embedded, &global, output),
         Command::Demo(demo) => commands::apps::demo::run(&demo, &global, output),
         Command::Init(init) => commands::apps::init::run(&init, output),
-        Command::Run(run) => commands::dispatch::run(run, &global, output),
+        Command::Run(run) => commands::apps::run::run(&run, &global, output),
         Command::Dev(dev) => commands::apps::dev::run(&dev, &global, output),
         Command::Deploy(deploy) => commands::apps::deploy::run(&deploy, &global, output),
         Command::Schedule(schedule) => commands::apps::schedules::run(&schedule, &global, output),
         Command::App(app) => commands::apps::manage(&app, &global, output),
         Command::Check(check) => commands::apps::lint::run(&check, output),
-        Command::Test(test) => commands::dispatch::test(&test, &global, output),
+        Command::Test(test) => commands::apps::test::run(&test, &global, output),
         Command::Mcp(mcp) => commands::apps::mcp::run(&mcp, &global),
-        Command::Outside { part } => rekindle_console::external_role::worker::run(&part),
         Command::JsonLines { spec } => rekindle_console::runtime::block_on_one_thread(async {
             let serve = async { rekindle_agent::json_lines::serve(serde_json::from_str(&spec)?).await };
             serve.await.context("only an agent starts `rekindle json-lines`").and(Ok(ExitCode::SUCCESS))
         }),
-        Command::StandIn(stand_in) => commands::dispatch::stand_in(&stand_in),
+        Command::StandIn(stand_in) => commands::apps::test::stand_in(&stand_in),
         Command::Node(node) => commands::cluster::node::run(node, &settings, &global, output),
         Command::Agent(agent) => commands::cluster::agent::run(agent, &settings, &global, output),
         Command::Cluster(cluster) => commands::cluster::run(&cluster, &global, output),
@@ -98,8 +97,8 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Health { agent, .. } => commands::cluster::health::run(agent.as_deref(), &global, output),
         Command::Tls(tls) => commands::cluster::tls::run(&tls, output),
         Command::Protocol(protocol) => commands::protocol::run(protocol, &global, output),
-        Command::Session(session) => commands::dispatch::session(&session, &global, output),
-        Command::Recovery(recovery) => commands::dispatch::recovery(&recovery, &global, output),
+        Command::Session(session) => commands::apps::session::run(&session, &global, output),
+        Command::Recovery(recovery) => commands::apps::session::recoveries::run(&recovery, &global, output),
         Command::Debug(debug) => commands::debug::run(&debug, &global, output),
         Command::Bench(bench) => {
             rekindle_bench::run(bench, &rekindle_bench::Global { log: global.log, timeout: global.timeout }, output)

@@ -1,6 +1,6 @@
 //! The task that owns the engine: passes it inputs and executes its effects. The task waits only for inputs.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
@@ -22,6 +22,7 @@ use tokio_util::task::TaskTracker;
 use super::attached::{Bridge, Roster};
 use super::code::CodeDir;
 use super::delegated::{Delegations, Exit};
+use super::probe::{KILL_CAUSE, Probe};
 use super::process::{self, Event, Process};
 use super::remote::{Handover, RemoteWorkers};
 use super::shared::{BufferId, SharedBodies};
@@ -49,6 +50,9 @@ pub(super) struct Actor {
     inputs: mpsc::Receiver<Input>,
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     processes: HashMap<ProcessId, Process>,
+    pub(super) probe: Option<Arc<dyn Probe>>,
+    /// The processes that the probe has killed, until they have exited.
+    crashed: HashSet<ProcessId>,
     remote: RemoteWorkers,
     attached: Bridge,
     delegations: Delegations,
@@ -102,6 +106,8 @@ impl Actor {
             inputs,
             events,
             processes: HashMap::new(),
+            probe: None,
+            crashed: HashSet::new(),
             code: BTreeMap::new(),
             values: Values::new(store),
             shared: SharedBodies::new(),
@@ -236,14 +242,27 @@ impl Actor {
             Event::Unreachable(process, error) => self.engine.unreachable(process, &error),
             Event::Exited(process, cause) => {
                 self.kill(process);
-                self.engine.exited(process, &cause, now);
+                let cause = if self.crashed.remove(&process) { KILL_CAUSE } else { &cause };
+                self.engine.exited(process, cause, now);
             }
         }
     }
 
     fn accept(&mut self, process: ProcessId, frames: Vec<Frame<FromWorker>>, now: EntryTime) {
         for frame in frames {
+            if self.crashed.contains(&process) {
+                return;
+            }
+            self.consult_probe(process, |probe| probe.sent(&frame));
             self.engine.accept(process, frame, now);
+        }
+    }
+
+    fn consult_probe(&mut self, process: ProcessId, is_fatal: impl FnOnce(&dyn Probe) -> bool) {
+        let probe = self.probe.as_deref().filter(|_| self.processes.contains_key(&process));
+        if probe.is_some_and(is_fatal) {
+            self.processes.remove(&process);
+            self.crashed.insert(process);
         }
     }
 
@@ -307,6 +326,7 @@ impl Actor {
                     if matches!(frame.header, ToWorker::Abort { .. }) {
                         self.engine.refund_places(process, self.values.held_runs(frame.instance));
                     }
+                    self.consult_probe(process, |probe| probe.delivered(&frame));
                     writes.entry(process).or_default().extend(self.values.frame(process, frame));
                 }
                 Effect::Spawn { process, role: Some(role), remote: Some(remote), .. } => {

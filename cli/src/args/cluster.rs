@@ -228,7 +228,7 @@ pub(crate) enum TokenCommand {
 pub(crate) enum Permission {
     /// View sessions, protocols, nodes, agents and worker logs.
     Read,
-    /// Also register protocols and control sessions, which allows running any program.
+    /// Also deploy apps and control sessions, which allows running any program.
     Operate,
     /// Also manage nodes and agents, and create tokens.
     Admin,

@@ -35,19 +35,6 @@ pub(crate) enum Protocol {
         /// The error code, such as S012
         code: String,
     },
-    /// Register a protocol with the cluster
-    Register(ProtocolFile),
-    /// List the registered protocols
-    List {
-        /// Accept a possibly stale answer from any node
-        #[arg(long)]
-        stale: bool,
-    },
-    /// Delete a registered protocol that no session uses
-    Delete {
-        /// Id of the protocol, as `protocol list` prints it
-        protocol_id: String,
-    },
 }
 
 /// A protocol file and how to read it.
@@ -170,8 +157,7 @@ pub(crate) struct ProtocolAnalyze {
     pub(crate) file: PathBuf,
     #[command(flatten)]
     pub(crate) options: RecoveryOptions,
-    /// Measure cost in time instead of events, using the output of `run -o json` or `session watch -o json` for a session of this
-    /// protocol
+    /// Measure cost in time instead of events, using the output of `run -o json` for a deployment file of this protocol
     #[arg(long, value_name = "RUN.json")]
     pub(crate) weights: Option<PathBuf>,
 }

@@ -14,14 +14,14 @@ pub(crate) enum Recovery {
     },
     /// Show the failures and recoveries of all sessions as they happen
     Watch(WatchFlags),
-    /// Show one recovery: the failed roles, where each role rolled back to, and the timings
+    /// Show one recovery: its cause, and where each role rolled back to
     Show {
         /// Id of the session
         session: String,
         /// Number of the recovery
         number: u32,
     },
-    /// Explain why each role was restarted or unaffected, and what restarting other roles would have cost
+    /// Explain why each role was restarted or unaffected
     Explain {
         /// Id of the session
         session: String,

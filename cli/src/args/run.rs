@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use rekindle_local::tracker::Point;
 
 use super::limits::AgentLimits;
 use super::{Sizes, variable};
@@ -16,7 +17,7 @@ const ANY_PORT: &str = "127.0.0.1:0";
 pub(crate) struct Run {
     /// The app file (.py, .ts, .js or an executable) or deployment file
     pub(crate) file: PathBuf,
-    /// The input of an app's session, as JSON or @FILE (@- is standard input)
+    /// The session's input, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
     pub(crate) input: Option<String>,
     /// The workflow to run, if the app has several
@@ -26,16 +27,16 @@ pub(crate) struct Run {
     /// asked on the terminal
     #[arg(long, value_name = "SIGNAL")]
     pub(crate) signal: Vec<String>,
-    /// Kill the worker of ROLE (SIGKILL) after N events; may be repeated. Deployment files only
+    /// Kill the worker of ROLE (SIGKILL) after its Nth message, step, timer, signal or child; may be repeated
     #[arg(long, value_name = "ROLE@N", value_parser = crash)]
-    pub(crate) crash: Vec<Crash>,
+    pub(crate) crash: Vec<Point>,
     /// Kill the cluster's leader (SIGKILL) at the time of the first crash
     #[arg(long, requires = "crash")]
     pub(crate) kill_leader: bool,
     /// Keep the data of the nodes and the agent in this directory; by default in a temporary one
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Blob store for checkpoints over 64 KiB and for large values of apps, as for `agent start`; by default in the data
+    /// Blob store for large values, as for `agent start`; by default in the data
     /// directory
     #[arg(long, value_name = "URL")]
     pub(crate) blobs: Option<String>,
@@ -56,7 +57,7 @@ pub(crate) struct Run {
     /// Start from a file that `session snapshot` wrote for another session of the same protocol
     #[arg(long, value_name = "SNAPSHOT")]
     pub(crate) from: Option<PathBuf>,
-    /// Print plain lines without the live table of roles, as when the output is not a terminal
+    /// Print plain lines without redrawing the progress bar, as when the output is not a terminal
     #[arg(long)]
     pub(crate) plain: bool,
     /// Serve the web UI until Ctrl-C, even after the session ends, and print its address; --web=ADDRESS sets the address
@@ -74,23 +75,14 @@ pub(super) fn own_address(text: &str) -> Result<SocketAddr, String> {
     Err("the web UI of a run must listen on loopback: 127.0.0.1 or ::1".to_owned())
 }
 
-/// A fault to inject: `ROLE@N`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Crash {
-    /// Name of the role.
-    pub(crate) role: String,
-    /// After how many events.
-    pub(crate) events: u64,
-}
-
-fn crash(text: &str) -> Result<Crash, String> {
+fn crash(text: &str) -> Result<Point, String> {
     let malformed = || format!("`{text}` is not ROLE@N, such as F1@20");
     let (role, events) = text.rsplit_once('@').ok_or_else(malformed)?;
     let events = events.parse().map_err(|_| malformed())?;
     if role.is_empty() || events == 0 {
         return Err(malformed());
     }
-    Ok(Crash { role: role.to_owned(), events })
+    Ok(Point { role: role.to_owned(), events })
 }
 
 #[cfg(test)]
@@ -99,7 +91,7 @@ mod tests {
 
     #[test]
     fn faults_are_role_at_events() {
-        assert_eq!(crash("F1@20"), Ok(Crash { role: "F1".to_owned(), events: 20 }));
+        assert_eq!(crash("F1@20"), Ok(Point { role: "F1".to_owned(), events: 20 }));
         for bad in ["F1", "@20", "F1@", "F1@x", "F1@0", "F1@-1"] {
             assert!(crash(bad).is_err(), "{bad}");
         }

@@ -3,26 +3,17 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 
 use super::apps::{AppSession, AppStart, Bulk, SessionFilter, Why, id_or_filters};
 use super::{Sizes, variable};
-
-/// The point from which a paused session resumes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ResumeFrom {
-    /// The recovery line
-    Line,
-    /// The stable line
-    Stable,
-}
 
 /// `session`
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum Session {
     /// Start a session on the cluster
     Start {
-        /// The deployment file
+        /// The deployment file, whose directory is deployed first
         #[arg(required_unless_present = "app")]
         file: Option<PathBuf>,
         #[command(flatten)]
@@ -33,7 +24,7 @@ pub(crate) enum Session {
         /// Show the session's events until it ends or pauses
         #[arg(long)]
         watch: bool,
-        /// With --watch: print plain lines without the live table of roles, as when the output is not a terminal
+        /// With --watch: print plain lines, which is the default
         #[arg(long, requires = "watch")]
         plain: bool,
         /// Environment variable for every worker, overriding those in the file; may be repeated. The value is stored and
@@ -48,15 +39,9 @@ pub(crate) enum Session {
         /// Start from a file that `session snapshot` wrote for another session of the same protocol
         #[arg(long, value_name = "SNAPSHOT")]
         from: Option<PathBuf>,
-        /// The agents' blob store, as for `agent start`; the snapshot's large checkpoints are copied to it
-        #[arg(long, value_name = "URL", requires = "from")]
-        blobs: Option<String>,
     },
-    /// List the sessions of deployment files, and the most recent sessions of apps
+    /// List the most recent sessions
     List {
-        /// Accept a possibly stale answer from any node; this leaves out app sessions
-        #[arg(long, conflicts_with_all = ["app", "label", "page_token", "retrying"])]
-        stale: bool,
         #[command(flatten)]
         filter: SessionFilter,
     },
@@ -64,12 +49,9 @@ pub(crate) enum Session {
     Show {
         /// Id of the session
         session: String,
-        /// Accept a possibly stale answer from any node
-        #[arg(long)]
-        stale: bool,
-        /// Show the timeline of an app session: steps with their arguments, results, attempts and durations, messages, signals,
+        /// Show the timeline of the session: steps with their arguments, results, attempts and durations, messages, signals,
         /// timers, children and recoveries
-        #[arg(long, conflicts_with = "stale")]
+        #[arg(long)]
         steps: bool,
     },
     /// Show one session's events from its start until it ends or pauses, or follow new events of many sessions
@@ -82,37 +64,28 @@ pub(crate) enum Session {
         all: bool,
         #[command(flatten)]
         many: WatchFlags,
-        /// Print plain lines without the live table of roles, as when the output is not a terminal
+        /// Print plain lines, which is the default
         #[arg(long)]
         plain: bool,
     },
-    /// Show the logs of a session's workers: their standard error and log messages
-    ///
-    /// Shows the newest process of each role, merged in time order. Agents keep the logs until the session is deleted.
+    /// Show the log messages of a session's roles, which include the standard error of a deployment file's workers
     Logs(SessionLogs),
-    /// Checkpoint all roles at the same border, and wait until the session can resume from there after any failure
+    /// Ask all roles for a checkpoint, and wait until no failure can undo the session's work so far
     Checkpoint {
         /// Id of the session
         session: String,
-        /// Only this role and the roles that it communicates with, directly or indirectly
+        /// Only this role, and the roles whose failure can roll it back
         #[arg(long)]
         role: Option<String>,
     },
-    /// Export a session's stable line, with its roles' checkpoints, to a file
+    /// Export a session's durable progress to a file
     ///
-    /// No worker is stopped or contacted: the snapshot is the session's state at the last border at which all roles checkpointed.
-    /// Run `session checkpoint` first to get a recent one. `session start --from` starts a new session from the file, on this
-    /// cluster or another one. The snapshot of an app session has all its durable progress, and needs neither `session checkpoint`
-    /// nor --blobs.
+    /// No worker is stopped or contacted. `session start --from` starts a new session from the file, on this cluster or another one.
     Snapshot {
         /// Id of the session
         session: String,
         /// The snapshot file to write
         file: PathBuf,
-        /// The agents' blob store, as for `agent start`; the session's checkpoints in it are copied to the directory
-        /// `FILE.states`
-        #[arg(long, value_name = "URL")]
-        blobs: Option<String>,
     },
     /// Print the outputs that roles have emitted, once no failure can roll them back
     ///
@@ -125,7 +98,7 @@ pub(crate) enum Session {
     Query {
         /// Id of the session
         session: String,
-        /// Name of the role; required for a session of a deployment file
+        /// Name of the role
         #[arg(long)]
         role: Option<String>,
     },
@@ -133,29 +106,19 @@ pub(crate) enum Session {
     ///
     /// A workflow receives it with `ctx.signal`, and needs no --role.
     ///
-    /// In an app, the role is declared with `app.external`, and `session show` prints its open question. A signal sent while no
+    /// The role is declared with `app.external`, or with the command `["rekindle", "external"]` in a deployment file.
+    /// `session show` prints its open question. A signal sent while no
     /// question is open is buffered and answers the next one, unless you pass --question. A signal can also trigger an
     /// `on signal` branch.
-    ///
-    /// In a deployment file, the role's `command` is `["rekindle", "external"]`, and `session logs --role` shows the messages
-    /// that it receives.
     ///
     /// The cluster stores the signal until the role has sent it, exactly once even after failures.
     Signal {
         /// Id of the session
         session: String,
-        /// The external role, or the role that receives the signal; required for a session of a deployment file
+        /// The external role, or the role that receives the signal
         #[arg(long)]
         role: Option<String>,
-        /// The receiver; not needed if only one role can receive this message. A deployment file's session needs it to queue
-        /// an early signal
-        #[arg(long)]
-        to: Option<String>,
-        /// Send only if the role has sent exactly this many messages (`sent` in `session show -o json`), so that you answer the
-        /// request that you saw. For an app session, use --question
-        #[arg(long, value_name = "NUMBER")]
-        after: Option<u64>,
-        /// For an app session: only as the answer to this open question, which `session show` prints
+        /// Only as the answer to this open question, which `session show` prints
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
         question: Option<u64>,
         /// Label of the message, or name of the signal
@@ -170,19 +133,13 @@ pub(crate) enum Session {
         session: Option<String>,
         #[command(flatten)]
         bulk: Box<Bulk>,
-        /// Where to resume: `line` repeats only the necessary work, `stable` rolls all roles back to the stable line
-        #[arg(long, value_enum, default_value_t = ResumeFrom::Line)]
-        from: ResumeFrom,
-        /// Discard only this role's checkpoints since the stable line; other roles roll back as far as that requires
-        #[arg(long, conflicts_with_all = ["from", "SessionFilter", "all"])]
-        role: Option<String>,
-        /// For an app session: a role whose replay differs keeps what it now does, and the roles that depend on it roll back
+        /// A role whose replay differs keeps what it now does, and the roles that depend on it roll back
         #[arg(long)]
         rollback: bool,
-        /// For an app session: changed requests take their recorded outcomes. A stranded session first moves to the latest revision
+        /// Changed requests take their recorded outcomes. A stranded session first moves to the latest revision
         #[arg(long, conflicts_with = "rollback")]
         accept_changes: bool,
-        /// For an app session: you have undone this call, so an equal one runs again. Give its name, or its `ROLE:ID` from the pause
+        /// You have undone this call, so an equal one runs again. Give its name, or its `ROLE:ID` from the pause
         #[arg(long, value_name = "CALL", conflicts_with_all = ["rollback", "accept_changes", "SessionFilter", "all"])]
         undone: Vec<String>,
         #[command(flatten)]
@@ -193,10 +150,10 @@ pub(crate) enum Session {
         #[command(flatten)]
         why: Why,
     },
-    /// Restart a role gracefully, for example after its program changed or when it misbehaves
+    /// Restart a role gracefully, for example when it misbehaves
     ///
-    /// The role first runs to the next point from which no work is repeated. In a session of a deployment file, run the
-    /// command again to restart it without waiting. An app's role gets a new process with the same code, and the other roles continue.
+    /// The role first runs to the next point from which no work is repeated. It gets a new process with the same code,
+    /// and the other roles continue.
     Restart {
         /// Id of the session
         session: String,
@@ -209,7 +166,7 @@ pub(crate) enum Session {
     },
     /// Move a role to another agent at the next border from which it can resume, without repeating work
     ///
-    /// All roles of an app's session restart at their next checkpoints. Unless the app is spread, they all move.
+    /// All roles of the session restart at their next checkpoints. Unless the app is spread, they all move.
     Move {
         /// Id of the session
         session: String,
@@ -246,7 +203,7 @@ pub(crate) enum Session {
         generation: Option<u64>,
         #[command(flatten)]
         why: Why,
-        /// For app sessions: also delete their finished children, and the finished descendants of those
+        /// Also delete their finished children, and the finished descendants of those
         #[arg(long)]
         descendants: bool,
     },
@@ -273,13 +230,13 @@ pub(crate) struct SessionLogs {
     /// Only the logs of this role; may be repeated
     #[arg(long)]
     pub(crate) role: Vec<String>,
-    /// Show the logs of the previous process, for example to see why it failed
+    /// Show the logs up to the last restart of each role, for example to see why it failed
     #[arg(long, conflicts_with = "follow")]
     pub(crate) previous: bool,
     /// Follow the logs until the session ends, across restarts on any agent
     #[arg(short, long)]
     pub(crate) follow: bool,
-    /// Start with the last N lines of each process
+    /// Start with the last N lines
     #[arg(long, value_name = "N")]
     pub(crate) tail: Option<u64>,
 }

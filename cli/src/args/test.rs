@@ -14,7 +14,7 @@ pub(crate) struct Test {
     /// The files of the app's other services, in the same language
     #[arg(value_name = "SERVICE", conflicts_with = "role")]
     pub(crate) services: Vec<PathBuf>,
-    /// The role to test; required for a deployment file, not allowed for an app
+    /// The role of a deployment file to test; by default each in turn
     #[arg(long)]
     pub(crate) role: Option<String>,
     /// The input of an app's session, as JSON or @FILE (@- is standard input)
@@ -63,9 +63,20 @@ pub(crate) struct Test {
 }
 
 impl Test {
-    /// The role to test; empty for an app.
-    pub(crate) fn role(&self) -> &str {
-        self.role.as_deref().unwrap_or_default()
+    /// The first flag that is set and that only the test kit of an SDK implements.
+    pub(crate) fn first_sdk_flag(&self) -> Option<&'static str> {
+        let flags = [
+            ("a further file", !self.services.is_empty()),
+            ("--input", self.input.is_some()),
+            ("--workflow", self.workflow.is_some()),
+            ("--signal", !self.signal.is_empty()),
+            ("--play", !self.play.is_empty()),
+            ("--choose", !self.choose.is_empty()),
+            ("--explore", self.explore),
+            ("--patch-off", !self.patch_off.is_empty()),
+            ("--app", !self.app.is_empty()),
+        ];
+        flags.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag))
     }
 }
 
@@ -77,18 +88,10 @@ pub(crate) enum StandIn {
         /// The directory to which the manifest's paths are relative
         directory: PathBuf,
     },
-    /// Run a worker and record the messages that it sends and receives
-    Record {
-        /// The directory for the recording
-        folder: PathBuf,
-        /// The worker's command
-        #[arg(last = true, required = true)]
-        command: Vec<String>,
-    },
     /// Replay a recording
     Play {
-        /// The directory of the recording, in which the messages of this replay are also recorded
-        folder: PathBuf,
+        /// The directory of the recording
+        directory: PathBuf,
         /// The recorded session ran to completion
         #[arg(long)]
         ends: bool,

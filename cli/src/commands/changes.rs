@@ -4,11 +4,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use futures::StreamExt;
+use rekindle_console::changes;
 use rekindle_console::runtime::signalled;
 use rekindle_console::terminal::output::Output;
 use rekindle_console::terminal::stderr_log::say;
-use rekindle_console::watch::change_line;
-use rekindle_proto::v1::session_event::Kind;
 use rekindle_proto::v1::{self, AppEventKind};
 
 use super::{Interrupts, block_on, client};
@@ -41,7 +40,7 @@ pub(super) fn watch(
             }
             for change in &changes.changes {
                 if is_wanted(change)
-                    && let Some(line) = change_line(change, output)?
+                    && let Some(line) = changes::line(change, output)
                 {
                     output.line(line)?;
                 }
@@ -54,26 +53,4 @@ pub(super) fn watch(
 pub(super) fn is_recovery(change: &v1::Change) -> bool {
     let of_app = change.app_event.as_ref().map(v1::AppEvent::kind);
     matches!(of_app, Some(AppEventKind::Recovery | AppEventKind::Paused | AppEventKind::Continued))
-        || change.event.as_ref().and_then(|event| event.kind.as_ref()).is_some_and(is_recovery_of_deployment)
-}
-
-fn is_recovery_of_deployment(kind: &Kind) -> bool {
-    match kind {
-        Kind::RoleFailed(_)
-        | Kind::LastWords(_)
-        | Kind::RecoveryOpened(_)
-        | Kind::Decided(_)
-        | Kind::Resumed(_)
-        | Kind::Paused(_)
-        | Kind::Continued(_) => true,
-        Kind::Started(_)
-        | Kind::Running(_)
-        | Kind::RoleDone(_)
-        | Kind::RoleHeld(_)
-        | Kind::Released(_)
-        | Kind::StandsStill(_)
-        | Kind::Warned(_)
-        | Kind::EndedBadly(_)
-        | Kind::Ended(_) => false,
-    }
 }

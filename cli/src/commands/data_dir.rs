@@ -10,14 +10,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rekindle_console::terminal::output::shell_word;
-use rekindle_console::terminal::stderr_log::say;
-use rekindle_console::watch::Summary;
 use rekindle_files::Links;
 use rekindle_local::LOCK_FILE;
 use tempfile::TempDir;
-
-use crate::args::Run;
 
 /// The name prefix of temporary directories.
 const TEMP_PREFIX: &str = "rekindle-";
@@ -54,29 +49,6 @@ impl DataFolder {
             DataFolder::Temporary(folder) => folder.path(),
             DataFolder::Given(folder) => folder,
         }
-    }
-
-    /// Adds a hint on how to resume an unfinished session that was run with these arguments.
-    pub(crate) fn add_resume_hint(&self, args: &Run, summary: &mut Summary) {
-        let hint = match self {
-            DataFolder::Given(folder) => {
-                let (file, folder) = (shell_word(&args.file), shell_word(folder));
-                let mut command = format!("rekindle run {file} --data-dir {folder} --session {}", summary.session());
-                let variables = args.env.iter().map(|(name, value)| ("env", PathBuf::from(format!("{name}={value}"))));
-                let blobs = args.blobs.iter().map(|url| ("blobs", PathBuf::from(url)));
-                // An interrupted run may not have copied the snapshot's large states yet.
-                let from = args.from.iter().filter(|_| !summary.is_paused()).map(|from| ("from", from.clone()));
-                for (flag, value) in variables.chain(blobs).chain(from) {
-                    command.push_str(&format!(" --{flag} {}", shell_word(&value)));
-                }
-                format!("to resume, run: {}", summary.go_on_with.insert(command))
-            }
-            DataFolder::Temporary(_) => {
-                "it cannot be resumed, because its data was in a temporary directory; use --data-dir to keep it"
-                    .to_owned()
-            }
-        };
-        say(&format!("hint: {hint}"));
     }
 }
 

@@ -10,18 +10,21 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use rekindle_console::apps::views;
 use rekindle_console::terminal::output::{Output, shown};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_files::AtomicFile;
-use rekindle_proto::v1::{self, SessionPhase};
+use rekindle_proto::v1::{self, AppStatus};
 use serde::Serialize;
 
-use super::{block_on, client, client_of, cluster, dispatch, protocol};
+use super::apps::session;
+use super::{block_on, client, client_of, cluster};
 use crate::args::apps::SessionFilter;
-use crate::args::{Bundle, Cluster, DebugCommand, Global, Protocol, Session, SessionLogs};
+use crate::args::{Bundle, Cluster, DebugCommand, Global, Session, SessionLogs};
 
 /// The timeout per request. A cluster that needs a debug bundle may well be unresponsive.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_LISTED_SESSIONS: u32 = 1_000;
 
 pub(crate) fn run(DebugCommand::Bundle(bundle): &DebugCommand, global: &Global, output: &Output) -> Result<ExitCode> {
     #[derive(Serialize)]
@@ -68,13 +71,13 @@ fn gather(bundle: &Bundle, global: &Global) -> Result<Contents> {
             found.command(&format!("nodes/{id}/status.json"), |output| cluster::run(&status, &alone, output));
         }
     }
-    found.command("protocols.json", |output| protocol::run(Protocol::List { stale }, global, output));
-    found.command("sessions.json", |output| {
-        dispatch::session(&Session::List { stale, filter: SessionFilter::default() }, global, output)
-    });
-    match block_on(async { Ok(client(global)?.list_sessions(stale).await?) }) {
-        Ok(sessions) => found.sessions(sessions, bundle, stale, global),
-        Err(error) => drop(found.add("sessions/", Err(error))),
+    // Only a leader serves sessions.
+    let filter = SessionFilter { limit: Some(MAX_LISTED_SESSIONS), ..SessionFilter::default() };
+    if found.command("sessions.json", |output| session::list::run(&filter, global, output)) {
+        match block_on(async { session::list::matches(&client(global)?, &filter, &[], MAX_LISTED_SESSIONS).await }) {
+            Ok(matches) => found.sessions(matches.apps.sessions, bundle, global),
+            Err(error) => drop(found.add("sessions/", Err(error))),
+        }
     }
     let about = serde_json::json!({
         "made_at": humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
@@ -86,6 +89,16 @@ fn gather(bundle: &Bundle, global: &Global) -> Result<Contents> {
     Ok(found)
 }
 
+/// A session as `session show` prints it, without the values that its roles and clients have provided.
+fn without_values(session: v1::AppSession) -> Result<String> {
+    let role = |role: v1::AppRole| v1::AppRole { question: None, waits: Vec::new(), published: None, ..role };
+    let roles = session.roles.into_iter().map(role).collect();
+    let (rollbacks, orphaned_steps, resolved_steps) = Default::default();
+    let session =
+        v1::AppSession { input: None, result: None, roles, rollbacks, orphaned_steps, resolved_steps, ..session };
+    Ok(serde_json::to_string(&views::Session::of(&session))? + "\n")
+}
+
 /// The endpoints that respond; all of them if none does, so that the next request reports why.
 async fn answering(global: &Global) -> Result<Vec<String>> {
     let statuses = client(global)?.statuses(false).await;
@@ -94,17 +107,17 @@ async fn answering(global: &Global) -> Result<Vec<String>> {
 }
 
 impl Contents {
-    fn sessions(&mut self, mut sessions: Vec<v1::SessionSummary>, bundle: &Bundle, stale: bool, global: &Global) {
-        let well = [SessionPhase::Running, SessionPhase::Completed, SessionPhase::Cancelled];
-        sessions.sort_by_key(|session| (well.contains(&session.phase()), Reverse(session.generation)));
-        for v1::SessionSummary { session, .. } in sessions.into_iter().take(bundle.sessions) {
-            let show = Session::Show { session: session.clone(), stale, steps: false };
-            self.command(&format!("sessions/{session}.json"), |output| dispatch::session(&show, global, output));
-            // Only a leader can fetch worker logs.
-            if bundle.logs.is_some() && !stale {
-                let name = format!("logs/{session}.jsonl");
-                let logs = SessionLogs { session, role: Vec::new(), previous: false, follow: false, tail: bundle.logs };
-                self.command(&name, |output| dispatch::session(&Session::Logs(logs), global, output));
+    fn sessions(&mut self, mut sessions: Vec<v1::AppSession>, bundle: &Bundle, global: &Global) {
+        let unwell = [AppStatus::Paused, AppStatus::Failed, AppStatus::TimedOut];
+        sessions.sort_by_key(|session| (!unwell.contains(&session.status()), Reverse(session.started_ms)));
+        for v1::AppSession { id, .. } in sessions.into_iter().take(bundle.sessions) {
+            let name = session::export::file_name(&id);
+            let described = block_on(async { without_values(client(global)?.get_app_session(&id).await?) });
+            self.add(&format!("sessions/{name}"), described);
+            if bundle.logs.is_some() {
+                let logs =
+                    SessionLogs { session: id, role: Vec::new(), previous: false, follow: false, tail: bundle.logs };
+                self.command(&format!("logs/{name}l"), |output| session::run(&Session::Logs(logs), global, output));
             }
         }
     }

@@ -15,18 +15,12 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use rekindle_console::protocols;
-use rekindle_console::start::registration;
-use rekindle_console::terminal::output::{Output, tabulate};
+use rekindle_console::terminal::output::Output;
 use rekindle_console::terminal::stderr_log::say;
-use rekindle_proto::v1;
 use rekindle_protocol::Program;
 use rekindle_protocol::check::sizes_text;
-use rekindle_protocol::network::folded;
-use serde::Serialize;
-use serde_json::json;
 
-use super::{block_on, client};
-use crate::args::{Global, Protocol, ProtocolFile, Sizes};
+use crate::args::{Global, Protocol, Sizes};
 
 pub(crate) fn run(protocol: Protocol, global: &Global, output: &Output) -> Result<ExitCode> {
     match protocol {
@@ -38,9 +32,6 @@ pub(crate) fn run(protocol: Protocol, global: &Global, output: &Output) -> Resul
         Protocol::Plan { file, sizes } => plan::run(&file, &sizes, output)?,
         Protocol::Codegen(codegen) => codegen::run(&codegen, output)?,
         Protocol::Explain { code } => check::explain(&code, output)?,
-        Protocol::Register(file) => register(&file, global, output)?,
-        Protocol::List { stale } => list(stale, global, output)?,
-        Protocol::Delete { protocol_id } => delete(&protocol_id, global, output)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -52,53 +43,4 @@ pub(super) fn read(file: &Path, include: &[PathBuf], protocol: Option<&str>, siz
     say(&format!("note: using {}; choose another size with --size", sizes_text(&typical)));
     let sizes = typical.into_iter().chain(program.sizes().clone()).collect();
     Ok(program.with_sizes(sizes))
-}
-
-fn register(file: &ProtocolFile, global: &Global, output: &Output) -> Result<()> {
-    let program =
-        protocols::read(&file.file, &file.include)?.map_err(protocols::invalid)?.with_sizes(file.sizes.by_family());
-    program.compile(file.protocol.as_deref()).map_err(protocols::invalid)?;
-    let request = registration(&program, &file.include, file.protocol.as_deref());
-    let protocol_id = block_on(async { Ok(client(global)?.register_protocol(request).await?) })?;
-    output.value(&json!({"protocol_id": protocol_id}), |_| protocol_id.clone())
-}
-
-fn delete(protocol_id: &str, global: &Global, output: &Output) -> Result<()> {
-    #[derive(Serialize)]
-    struct Deleted<'a> {
-        protocol_id: &'a str,
-        deleted: bool,
-    }
-    let request = v1::DeleteProtocolRequest { protocol_id: protocol_id.to_owned(), ..Default::default() };
-    block_on(async { Ok(client(global)?.delete_protocol(request).await?) })?;
-    output.value(&Deleted { protocol_id, deleted: true }, |_| format!("protocol {protocol_id} is deleted"))
-}
-
-fn list(stale: bool, global: &Global, output: &Output) -> Result<()> {
-    #[derive(Serialize)]
-    struct List {
-        protocols: Vec<Row>,
-    }
-    #[derive(Serialize)]
-    struct Row {
-        protocol_id: String,
-        name: String,
-        roles: Vec<String>,
-    }
-    let protocols = block_on(async { Ok(client(global)?.list_protocols(stale).await?) })?;
-    let rows = protocols.into_iter().map(|protocol| Row {
-        protocol_id: protocol.protocol_id,
-        name: protocol.name,
-        roles: protocol.roles,
-    });
-    output.value(&List { protocols: rows.collect() }, |list| {
-        if list.protocols.is_empty() {
-            return "no protocols".to_owned();
-        }
-        let rows = list
-            .protocols
-            .iter()
-            .map(|row| vec![row.protocol_id.clone(), row.name.clone(), folded(&row.roles).replace(' ', "")]);
-        tabulate(&["PROTOCOL", "NAME", "ROLES"], rows)
-    })
 }

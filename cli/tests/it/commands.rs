@@ -1,8 +1,9 @@
-//! Commands that need no running cluster.
+//! The commands, as a user runs them.
 
 mod bad_input;
 mod benchmarks;
 mod run;
+mod start;
 mod strategies;
 mod streams;
 mod test_workers;

@@ -9,6 +9,7 @@ pub mod bundle;
 pub mod describe;
 mod ignore;
 pub mod lint;
+pub mod naming;
 pub mod payload;
 pub mod python;
 pub mod recovery_table;

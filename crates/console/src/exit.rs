@@ -38,7 +38,7 @@ struct WatchAbandoned {
 }
 
 /// The error for a session whose watch was abandoned.
-pub(crate) fn unwatched(session: &str) -> anyhow::Error {
+pub fn unwatched(session: &str) -> anyhow::Error {
     anyhow::Error::new(WatchAbandoned { session: session.to_owned() })
 }
 

@@ -1,8 +1,7 @@
-//! Standard output and standard error: formats, colour, non-blocking writes and the live session table.
+//! Standard output and standard error: formats, colour and non-blocking writes.
 
 pub mod format;
-pub mod live;
 pub mod output;
 pub mod progress_bar;
-pub mod queue;
+mod queue;
 pub mod stderr_log;

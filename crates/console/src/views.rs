@@ -2,6 +2,4 @@
 
 pub mod agent;
 pub mod cluster;
-pub mod log;
-pub mod session;
 pub mod verdict;

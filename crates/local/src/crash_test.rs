@@ -3,120 +3,66 @@
 //! The session first runs unchanged, and the messages of the other roles are recorded. Later runs have only the tested worker; the
 //! others are replayed from the recording. One run without a crash finds the values that differ anyway, which are not compared. Then
 //! the worker is killed after one event, after two, and so on.
+//!
+//! The [search](crate::search) cannot do this: it needs to know when a role is blocked, which only an SDK can tell, and it does not
+//! compare the messages of a role that rolls back.
 
 mod compare;
-mod recording;
 mod sessions;
 pub mod stand_in;
 
-use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use rekindle_agent::CrashAt;
-use rekindle_console::runtime::Interrupts;
-use rekindle_console::start::known_role;
 use rekindle_console::terminal::stderr_log::say;
-use rekindle_rpc::Client;
-use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable;
 use serde::Serialize;
-use tokio::sync::mpsc;
 
 use self::compare::FieldPaths;
-use self::sessions::{End, Harness, ReplayResult};
-use crate::{LocalSite, SiteConfig, workers};
+pub use self::sessions::Harness;
+use self::sessions::{End, ReplayResult};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How many crash points are listed for one finding.
 const MAX_LISTED_POINTS: usize = 8;
 
 /// The options of a crash test.
-pub struct Options {
+pub struct Options<'a> {
     /// The deployment file.
-    pub file: PathBuf,
-    pub role: String,
+    pub file: &'a Path,
     /// Environment variables for every worker.
-    pub env: Vec<(String, String)>,
+    pub env: &'a [(String, String)],
     /// The sizes of role families.
-    pub sizes: BTreeMap<String, u16>,
+    pub sizes: HashMap<String, u32>,
     /// The event counts after which the worker is killed. If empty, it is killed after every event.
-    pub at: Vec<u64>,
+    pub at: &'a [u64],
     /// Maximum number of the role's events to run.
     pub events: u64,
-    /// The log filter of the nodes.
-    pub log: String,
-    /// Timeout of each request to the embedded cluster.
-    pub timeout: Duration,
+    /// A directory for the recordings.
+    pub directory: PathBuf,
 }
 
-/// A result that breaks with the signal number if a signal interrupted the work.
-type Interruptible<T> = Result<ControlFlow<i32, T>>;
-
-/// Runs the test on embedded clusters whose data is in `folder`.
-pub async fn run(args: &Options, folder: &Path, interrupts: &mut Interrupts) -> Interruptible<Report> {
-    let cast = Harness::new(args, folder)?;
-    known_role(cast.image(), "--role", &args.role)?;
-    let record = async |client: &Client| cast.record(client, args.events).await;
-    let first = SiteConfig::new(folder.join("first"), &args.log);
-    let script = match on_site(first, args.timeout, interrupts, record).await? {
-        ControlFlow::Continue(script) => script,
-        ControlFlow::Break(signal) => return Ok(ControlFlow::Break(signal)),
-    };
-    let last = script.events;
-    let wanted: Vec<u64> = if args.at.is_empty() { (1..=last).collect() } else { args.at.clone() };
-    if let Some(at) = wanted.iter().find(|at| **at > last) {
-        bail!("--at {at}: {} has done only {last} events when the session ends", args.role);
+/// Tests the worker of one role.
+pub async fn run(harness: &Harness<'_>, role: &str) -> Result<Report> {
+    let recording = harness.record(role).await?;
+    let (at, last) = (harness.options.at, recording.events);
+    if let Some(at) = at.iter().find(|at| **at > last) {
+        bail!("--at {at}: {role} has done only {last} events when the session ends");
     }
-    let crash =
-        |events: &u64| CrashAt { session: Some(SessionId(session(*events))), role: args.role.clone(), events: *events };
-    let crashes = wanted.iter().map(crash).collect();
-    // Discard worker logs, which would repeat in every run.
-    let then =
-        SiteConfig { worker_logs: workers::silence(), crashes, ..SiteConfig::new(folder.join("then"), &args.log) };
-    on_site(then, args.timeout, interrupts, async |client| {
-        let unsteady = cast.repeat(client, &script).await?;
-        let mut report = Report::new(&args.role, last, &unsteady);
-        let mut news = Instant::now();
-        for (done, events) in wanted.iter().enumerate() {
-            if news.elapsed() >= PROGRESS_INTERVAL {
-                say(&format!("killed after {done} of {} events so far", wanted.len()));
-                news = Instant::now();
-            }
-            report.take(*events, &cast.play(client, &session(*events), &script).await?, &unsteady);
+    let wanted: Vec<u64> = if at.is_empty() { (1..=last).collect() } else { at.to_vec() };
+    let unsteady = harness.repeat(&recording).await?;
+    let mut report = Report::new(role, last, &unsteady);
+    let mut news = Instant::now();
+    for (done, events) in wanted.iter().enumerate() {
+        if news.elapsed() >= PROGRESS_INTERVAL {
+            say(&format!("{role} was killed after {done} of {} events so far", wanted.len()));
+            news = Instant::now();
         }
-        Ok(report)
-    })
-    .await
-}
-
-/// The name of the session in which the worker is killed after `events` events.
-fn session(events: u64) -> String {
-    format!("killed-after-{events}")
-}
-
-/// Starts an embedded cluster, runs `work` against it, and stops the cluster.
-async fn on_site<T>(
-    config: SiteConfig,
-    timeout: Duration,
-    interrupts: &mut Interrupts,
-    work: impl AsyncFnOnce(&Client) -> Result<T>,
-) -> Interruptible<T> {
-    // Individual crashes are not reported.
-    let (told, _) = mpsc::unbounded_channel();
-    let site = LocalSite::start(config, told).await?;
-    let outcome = match site.client().map(|client| client.with_timeout(timeout)) {
-        Ok(client) => tokio::select! {
-            biased;
-            signal = interrupts.next() => Ok(ControlFlow::Break(signal)),
-            done = work(&client) => done.map(ControlFlow::Continue),
-        },
-        Err(error) => Err(error.into()),
-    };
-    site.stop().await;
-    outcome
+        report.take(*events, &harness.play(&recording, Some(*events)).await?, &unsteady);
+    }
+    Ok(report)
 }
 
 #[derive(Debug, Serialize)]
@@ -161,8 +107,8 @@ impl Report {
 
     /// Records the result of one run. Only its first deviation is reported, because later ones may be consequences of it.
     fn take(&mut self, after: u64, played: &ReplayResult, unsteady: &FieldPaths) {
-        self.killed += 1;
-        self.recoveries += u64::from(played.recoveries);
+        self.killed += u64::from(played.has_crashed);
+        self.recoveries += played.recoveries;
         let counts = |place: &Option<(String, String)>| place.as_ref().is_none_or(|place| !unsteady.contains(place));
         let difference = played.differences.iter().find(|difference| counts(&difference.place));
         let what = match (difference, &played.end) {
@@ -205,7 +151,7 @@ mod tests {
     use super::*;
 
     fn played(end: End, differences: Vec<Difference>) -> ReplayResult {
-        ReplayResult { end, differences, recoveries: 1 }
+        ReplayResult { end, differences, recoveries: 1, has_crashed: true }
     }
 
     #[test]

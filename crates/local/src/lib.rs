@@ -7,29 +7,28 @@ pub mod search;
 pub mod secret;
 pub mod shared;
 pub mod simulated;
+pub mod tracker;
 pub mod workers;
 
-use std::fmt;
 use std::fs::{File, TryLockError};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
-use rekindle_agent::{Agent, AgentConfig, CrashAt, Limits, LocalEvent, LogSink, RunningAgent};
+use rekindle_agent::{Agent, AgentConfig, Limits, LocalEvent, LogSink, Probe, RunningAgent};
 use rekindle_net::owner;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::ids::{AgentId, NodeId};
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::sync::watch;
 
 pub use self::nodes::LocalNodes;
 
 /// The file that is locked while an embedded cluster uses the data directory.
 pub const LOCK_FILE: &str = "lock";
 
-/// The configuration of an embedded cluster, including the faults to inject.
+/// The configuration of an embedded cluster.
 pub struct SiteConfig {
     /// The data directory for the nodes and the agent.
     pub folder: PathBuf,
@@ -39,10 +38,8 @@ pub struct SiteConfig {
     pub log: String,
     /// Where worker logs go.
     pub worker_logs: LogSink,
-    /// Which workers to kill, and when.
-    pub crashes: Vec<CrashAt>,
-    /// Whether to kill the leader when the first worker crash is injected.
-    pub kill_leader: bool,
+    /// See [`AgentConfig::probe`].
+    pub probe: Option<Arc<dyn Probe>>,
     /// Where the nodes listen, one for each. A data directory keeps the addresses of its first use.
     pub addresses: Vec<String>,
     /// The cluster secret, which is created if the file does not exist. `None`: requests need no credentials.
@@ -60,7 +57,7 @@ pub struct SiteConfig {
 }
 
 impl SiteConfig {
-    /// Data below `folder`, a log filter for the nodes, and no faults.
+    /// Data below `folder`, and a log filter for the nodes.
     pub fn new(folder: PathBuf, log: &str) -> Self {
         SiteConfig {
             addresses: nodes::any_ports(),
@@ -71,8 +68,7 @@ impl SiteConfig {
             blobs: None,
             log: log.to_owned(),
             worker_logs: workers::log(),
-            crashes: Vec::new(),
-            kill_leader: false,
+            probe: None,
             limits: Limits::default(),
             resources: Vec::new(),
             defers_keeper: false,
@@ -85,38 +81,16 @@ pub struct LocalSite {
     endpoints: Vec<String>,
     secret: Option<ClusterSecret>,
     agent: RunningAgent,
-    blobs: String,
-    faults: FaultInjector,
-    /// Whether the agent holds its lease.
-    attached: watch::Receiver<bool>,
-    refusals: watch::Receiver<Vec<String>>,
+    nodes: LocalNodes,
+    /// The leader that has last granted the agent its lease.
+    leader: watch::Receiver<Option<NodeId>>,
     /// The lock on the data directory, held until this is dropped.
     _lock: File,
 }
 
-/// A fault that was injected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fault {
-    /// A worker was killed after `events` events.
-    Worker { role: String, events: u64 },
-    /// The leader was killed.
-    Leader(NodeId),
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Fault::Worker { role, events } => {
-                write!(f, "injected: worker of {role} killed at {events} events (SIGKILL)")
-            }
-            Fault::Leader(node) => write!(f, "injected: node {node}, the leader, killed (SIGKILL)"),
-        }
-    }
-}
-
 impl LocalSite {
-    /// Starts the nodes and the agent, without waiting for a leader to be elected. Injected faults are reported on `told`.
-    pub async fn start(config: SiteConfig, told: mpsc::UnboundedSender<Fault>) -> Result<Self> {
+    /// Starts the nodes and the agent, without waiting for a leader to be elected.
+    pub async fn start(config: SiteConfig) -> Result<Self> {
         rekindle_net::encryption::load()?;
         std::fs::create_dir_all(&config.folder)
             .with_context(|| format!("cannot create the directory {}", config.folder.display()))?;
@@ -134,21 +108,18 @@ impl LocalSite {
         agent.connections.is_owner_only = secret.is_none() && owner::is_enforceable(listener.local_addr()?);
         let data = config.folder.canonicalize().context("cannot find the data directory")?.join("agent");
         let blobs = config.blobs.unwrap_or_else(|| format!("file://{}", data.join("blobs").display()));
-        agent.blobs = Some(blobs.clone());
+        agent.blobs = Some(blobs);
         agent.data_dir = Some(data);
-        agent.faults = config.crashes;
+        agent.probe = config.probe;
         agent.limits = config.limits;
         agent.resources = (!config.resources.is_empty()).then(|| config.resources.into_iter().collect());
         agent.log = config.worker_logs;
         agent.defers_keeper = config.defers_keeper;
-        let (events, inbox) = mpsc::unbounded_channel();
-        let (attach, attached) = watch::channel(false);
+        let (elected, leader) = watch::channel(None);
         agent.hook = Arc::new(move |event: &LocalEvent| {
-            if matches!(event, LocalEvent::LeaderChanged { .. }) {
-                attach.send_replace(true);
+            if let LocalEvent::LeaderChanged { node } = event {
+                elected.send_replace(Some(*node));
             }
-            // The receiver is gone during shutdown.
-            let _ = events.send(event.clone());
         });
         let agent = match Agent::start(agent, listener, address).await {
             Ok(agent) => agent,
@@ -157,21 +128,19 @@ impl LocalSite {
                 return Err(error).context("cannot start the agent");
             }
         };
-        let refusals = nodes.refusals.clone();
-        let faults = FaultInjector::start(nodes, inbox, config.kill_leader, told);
-        Ok(LocalSite { endpoints, secret, agent, blobs, faults, attached, refusals, _lock: lock })
+        Ok(LocalSite { endpoints, secret, agent, nodes, leader, _lock: lock })
     }
 
     /// Completes when this agent is connected to the leader and can be assigned roles. Being listed in the cluster is not enough, because
     /// that entry may be from an earlier run.
     pub async fn attached(&self) {
         // An error means that the agent has stopped. The caller finds out when it waits for the session.
-        let _ = self.attached.clone().wait_for(|attached| *attached).await;
+        let _ = self.leader.clone().wait_for(Option::is_some).await;
     }
 
     /// Completes if too many nodes for a quorum refuse the data directory, for example because a newer release has written it.
     pub async fn refusal(&self) -> anyhow::Error {
-        let mut refusals = self.refusals.clone();
+        let mut refusals = self.nodes.refusals.clone();
         let lacks_quorum = |reasons: &Vec<String>| reasons.len() * 2 >= self.endpoints.len();
         let reason = refusals.wait_for(lacks_quorum).await.ok().and_then(|reasons| reasons.first().cloned());
         anyhow::Error::msg(reason.unwrap_or_else(|| "the nodes have stopped".to_owned()))
@@ -182,20 +151,15 @@ impl LocalSite {
         &self.endpoints
     }
 
-    /// The blob store of the agent.
-    pub fn blobs(&self) -> &str {
-        &self.blobs
-    }
-
     /// A client for the nodes, with full permissions.
     pub fn client(&self) -> Result<Client, ClientError> {
         Ok(Client::connect(&self.endpoints)?.with_secret(self.secret.as_ref()))
     }
 
-    /// Kills a node with SIGKILL. Returns false if there is no such node.
-    pub async fn kill_node(&self, id: NodeId) -> bool {
-        let (answer, killed) = tokio::sync::oneshot::channel();
-        self.faults.kills.send((id, answer)).is_ok() && killed.await.unwrap_or(false)
+    /// Kills the leader with SIGKILL, and returns its id. Returns `None` if the agent has not found one yet.
+    pub async fn kill_leader(&self) -> Option<NodeId> {
+        let leader = (*self.leader.borrow())?;
+        self.nodes.kill(leader).await.then_some(leader)
     }
 
     /// Stops the workers and nodes, and waits until they have exited.
@@ -211,7 +175,7 @@ impl LocalSite {
     /// Like [`LocalSite::stop`], but cuts the workers' grace period short once `hurry` completes.
     pub async fn stop_or_kill(self, hurry: impl Future<Output = ()>) {
         self.agent.shutdown_or_kill(hurry).await;
-        self.faults.stop().await;
+        self.nodes.stop().await;
     }
 }
 
@@ -229,56 +193,5 @@ fn lock(folder: &Path) -> Result<File> {
             )
         }
         Err(TryLockError::Error(error)) => Err(error).with_context(|| format!("cannot lock {}", path.display())),
-    }
-}
-
-/// Owns the nodes until shutdown and, if configured, kills the leader when the first worker crashes.
-struct FaultInjector {
-    task: JoinHandle<()>,
-    stop: tokio::sync::oneshot::Sender<()>,
-    kills: mpsc::UnboundedSender<(NodeId, tokio::sync::oneshot::Sender<bool>)>,
-}
-
-impl FaultInjector {
-    fn start(
-        nodes: LocalNodes,
-        mut events: mpsc::UnboundedReceiver<LocalEvent>,
-        kill_leader: bool,
-        told: mpsc::UnboundedSender<Fault>,
-    ) -> Self {
-        let (stop, mut stopped) = tokio::sync::oneshot::channel();
-        let (kills, mut requested) = mpsc::unbounded_channel::<(NodeId, tokio::sync::oneshot::Sender<bool>)>();
-        let task = tokio::spawn(async move {
-            let mut armed = kill_leader;
-            loop {
-                tokio::select! {
-                    _ = &mut stopped => break,
-                    Some(event) = events.recv() => inject(event, &nodes, &mut armed, &told).await,
-                    Some((id, answer)) = requested.recv() => { let _ = answer.send(nodes.kill(id).await); }
-                }
-            }
-            nodes.stop().await;
-        });
-        FaultInjector { task, stop, kills }
-    }
-
-    async fn stop(self) {
-        // The task ends by itself only if it panicked, and a panic ends the process.
-        let _ = self.stop.send(());
-        let _ = self.task.await;
-    }
-}
-
-async fn inject(event: LocalEvent, nodes: &LocalNodes, armed: &mut bool, told: &mpsc::UnboundedSender<Fault>) {
-    let LocalEvent::WorkerCrashedByFault { role, events, leader, .. } = event else { return };
-    let killed = match leader.filter(|_| *armed) {
-        Some(leader) => nodes.kill(leader).await.then_some(leader),
-        None => None,
-    };
-    // The receiver is gone once the session has ended.
-    let _ = told.send(Fault::Worker { role, events });
-    if let Some(leader) = killed {
-        *armed = false;
-        let _ = told.send(Fault::Leader(leader));
     }
 }

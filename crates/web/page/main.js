@@ -8,7 +8,6 @@ import { Start } from "./apps/start.js";
 import { Problem, allow, ask, hasToken, setToken } from "./calls.js";
 import { Cluster } from "./cluster.js";
 import { escapeReordering, html, show } from "./elements.js";
-import { Session } from "./session.js";
 import { count } from "./words.js";
 
 // Looking takes at most one part in so many of the time, as long as answers come soon.
@@ -25,13 +24,11 @@ function chosen() {
   const [path, query] = location.hash.replace(/^#\//, "").split(/\?(.*)/);
   const [kind, name] = path.split("/").map(decodeURIComponent);
   if (kind === "apps") return name ? new AppPage(name) : new Overview();
-  if (kind === "app-sessions" && name) return new AppSession(name);
+  if (["app-sessions", "sessions"].includes(kind) && name) return new AppSession(name);
   if (kind === "start") return new Start(name ?? "");
   if (kind === "cluster") return new Cluster();
-  return kind === "sessions" && name ? new Session(name, news) : new Search(new URLSearchParams(query));
+  return new Search(new URLSearchParams(query));
 }
-
-const news = (text) => show(place("news"), text);
 
 /** Waits, unless somebody wants to see more at once; while nobody looks, for as long as that lasts. */
 async function pause(ms) {

@@ -4,8 +4,6 @@ import { html } from "./elements.js";
 
 export const count = (number, one, many = `${one}s`) => `${number} ${number === 1 ? one : many}`;
 
-export const list = (names) => names.join(", ");
-
 export function lasting(ms) {
   if (ms < 1000) return `${Math.round(ms)} ms`;
   if (ms < 60_000) return `${(ms / 1000).toFixed(1)} s`;
@@ -18,8 +16,6 @@ export function ago(at_ms) {
   const seconds = Math.max(0, Math.floor((Date.now() - at_ms) / 1000));
   return `${seconds < 60 ? `${seconds} s` : lasting(seconds * 1000)} ago`;
 }
-
-export const phase = (word) => html("span", { class: `phase ${word}` }, word);
 
 /** A table, or a sentence where there is nothing to list. */
 export function table(headings, rows, none) {

@@ -3,7 +3,6 @@
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rekindle_console::exit::Failure;
-use rekindle_proto::convert::closed::EnumError;
 use rekindle_rpc::ClientError;
 use serde::Serialize;
 
@@ -60,12 +59,6 @@ impl From<anyhow::Error> for WebError {
 
 impl From<ClientError> for WebError {
     fn from(error: ClientError) -> Self {
-        anyhow::Error::new(error).into()
-    }
-}
-
-impl From<EnumError> for WebError {
-    fn from(error: EnumError) -> Self {
         anyhow::Error::new(error).into()
     }
 }

@@ -17,7 +17,6 @@ use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::ids::NodeId;
 use rekindle_web::{Access, Site};
 use serde_json::json;
 use tokio::sync::Notify;
@@ -53,7 +52,7 @@ pub(crate) fn run(args: &Demo, global: &Global, output: &Output) -> Result<ExitC
         let played = async {
             if let Some(web) = web {
                 say(&format!("web UI: http://{}/", web.local_addr()?));
-                let served = Site::new(&web, site.client()?, Access::OwnUser, None)?;
+                let served = Site::new(&web, site.client()?, Access::OwnUser)?;
                 rekindle_web::serve(web, served)?;
             }
             let client = embedded::client(&site, global)?;
@@ -108,7 +107,7 @@ async fn play(
     };
     let crash = async {
         has_booked.notified().await;
-        crash(site, client, &pid_file, output).await?;
+        crash(site, &pid_file, output).await?;
         std::future::pending().await
     };
     tokio::select! {
@@ -117,10 +116,9 @@ async fn play(
     }
 }
 
-async fn crash(site: &LocalSite, client: &Client, pid_file: &Path, output: &Output) -> Result<()> {
+async fn crash(site: &LocalSite, pid_file: &Path, output: &Output) -> Result<()> {
     let bank = Pid::from_raw(std::fs::read_to_string(pid_file)?.parse()?);
-    let leader = NodeId(client.get_status(v1::GetStatusRequest::default()).await?.leader_id);
-    site.kill_node(leader).await;
+    let leader = site.kill_leader().await.context("the cluster has no leader")?;
     kill(bank, Signal::SIGKILL).context("cannot kill the bank's worker")?;
     if output.is_text() {
         say(&format!("injected: the bank's worker and node {leader}, the leader, are killed (SIGKILL)"));

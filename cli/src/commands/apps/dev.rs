@@ -140,7 +140,7 @@ impl Server<'_> {
     fn announce(&self, deployed: &v1::DeployReply, web: TcpListener) -> Result<()> {
         let (endpoints, url) = (self.site.endpoints(), format!("http://{}", web.local_addr()?));
         let access = Access::of(web.local_addr()?, self.global.secret_file.is_some());
-        let site = Site::new(&web, Client::connect(endpoints)?, access, None)?.with_callbacks(self.site.client()?);
+        let site = Site::new(&web, Client::connect(endpoints)?, access)?.with_callbacks(self.site.client()?);
         rekindle_web::serve(web, site.with_origins(&self.args.origins))?;
         let v1::DeployReply { app, revision, .. } = deployed;
         let ready = json!({"event": "ready", "app": app, "revision": revision, "endpoints": endpoints, "web": url});

@@ -8,7 +8,6 @@ use rekindle_console::apps::app_file::{self, AppFile};
 use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
-use tokio::sync::mpsc;
 
 use crate::args::Global;
 use crate::commands::EMBEDDED_TIMEOUT;
@@ -21,7 +20,7 @@ const DEBUG_STREAMS: [(&str, &str, u8); 2] =
 
 pub(super) async fn start(config: SiteConfig) -> Result<LocalSite> {
     let directory = config.folder.clone();
-    let site = LocalSite::start(config, mpsc::unbounded_channel().0).await?;
+    let site = LocalSite::start(config).await?;
     // Revisions refer to these symlinks instead of our pid, because a revision in a data directory outlives this process.
     for (_, name, descriptor) in DEBUG_STREAMS {
         let link = directory.join(name);

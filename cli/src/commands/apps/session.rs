@@ -1,14 +1,16 @@
-//! `rekindle session …` for app sessions.
+//! `rekindle session …`
 
 mod bad_release;
 pub(crate) mod bulk;
+mod checkpoint;
 mod children;
 mod deletion;
 mod erase;
-mod export;
+pub(crate) mod export;
 mod feeds;
 pub(crate) mod list;
 pub(crate) mod recoveries;
+mod relocate;
 mod repair;
 mod rewind;
 pub(super) mod signals;
@@ -17,28 +19,29 @@ mod timeline;
 
 use std::process::ExitCode;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail};
 use rekindle_console::apps::views::{self, status_name};
 use rekindle_console::apps::{snapshot, verdicts};
+use rekindle_console::exit;
 use rekindle_console::runtime::signalled;
 use rekindle_console::terminal::output::{Output, Tone, shown};
 use rekindle_console::terminal::stderr_log::say;
+use rekindle_proto::v1::found_session::Kind;
 use rekindle_proto::v1::{self, AppAction};
 use rekindle_rpc::Client;
 use rekindle_statemachine::printable::positional;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{read_payload, refuse_flags, text, watch};
+use super::{read_payload, text, watch};
 use crate::args::apps::{AppSession, Stop};
-use crate::args::{Global, ResumeFrom, Session};
-use crate::commands::lookup::FoundApp;
-use crate::commands::{Interrupts, block_on, client};
+use crate::args::{Global, Session, SessionLogs, SessionOutput};
+use crate::commands::{Interrupts, block_on, changes, client};
 
 /// The orphaned steps that a warning names.
 const WARNED_ORPHANS: usize = 10;
 
-/// A view of an app session with the keys that scripts read from the sessions of deployment files.
+/// A view of a session with further keys for its id, app, status and start, which scripts read.
 #[derive(Serialize)]
 pub(super) struct Keyed<'a, T> {
     session: &'a str,
@@ -60,20 +63,24 @@ impl<'a, T> Keyed<'a, T> {
 
 /// Prints the result of a session that has finished or paused, or the reason why it has none.
 pub(super) fn conclude(session: &v1::AppSession, output: &Output) -> Result<ExitCode> {
-    let is_completed = session.status() == v1::AppStatus::Completed;
-    if is_completed || !output.is_text() {
+    if session.status() == v1::AppStatus::Completed || !output.is_text() {
         output.value(&Keyed::new(session, views::Session::of(session)), |_| text::value(session.result.as_ref()))?;
     }
+    Ok(exit_status(session, output))
+}
+
+/// Reports the orphaned steps of a session that has finished or paused, and why it has not completed.
+pub(super) fn exit_status(session: &v1::AppSession, output: &Output) -> ExitCode {
     if !session.orphaned_steps.is_empty() {
         let orphans = text::orphans(&session.orphaned_steps, WARNED_ORPHANS);
         say(&format!("warning: session {} has {orphans}", shown(&session.id)));
     }
-    if is_completed {
-        return Ok(ExitCode::SUCCESS);
+    if session.status() == v1::AppStatus::Completed {
+        return ExitCode::SUCCESS;
     }
     let error = output.paint_error(Tone::Bad, "error:");
     say(&format!("{error} session {} {}", shown(&session.id), text::status(session)));
-    Ok(ExitCode::FAILURE)
+    ExitCode::FAILURE
 }
 
 /// Waits for a session's result. With `watches`, its events are printed meanwhile.
@@ -81,8 +88,7 @@ pub(super) async fn await_result(client: &Client, id: &str, watches: bool, outpu
     let mut interrupts = Interrupts::new()?;
     let report = |event: watch::Event| {
         output.line(if output.is_text() { event.text() } else { event.json()? })?;
-        ensure!(!output.is_closed(), "standard output was closed before the session ended; the session continues");
-        Ok(())
+        if output.is_closed() { Err(exit::unwatched(id)) } else { Ok(()) }
     };
     let end = async { if watches { watch::follow(client, id, report).await } else { watch::wait(client, id).await } };
     let word = shown(&positional(id));
@@ -100,8 +106,53 @@ pub(super) async fn await_result(client: &Client, id: &str, watches: bool, outpu
     Ok(code)
 }
 
-/// The commands that exist only for app sessions.
-pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(crate) fn run(command: &Session, global: &Global, output: &Output) -> Result<ExitCode> {
+    if let Some(outcome) = bulk::control(command, global, output) {
+        return outcome;
+    }
+    match command {
+        Session::App(command) => run_other(command, global, output),
+        Session::Start { .. } => start::run(command, global, output),
+        Session::Checkpoint { session, role } => checkpoint::run(session, role.as_deref(), global, output),
+        Session::List { filter } => list::run(filter, global, output),
+        Session::Watch { session: None, many, .. } => changes::watch(many, |_| true, global, output),
+        _ => block_on(async { run_on_one(command, &client(global)?, output).await }),
+    }
+}
+
+/// The summary of the session with this id.
+async fn find(client: &Client, id: &str) -> Result<v1::AppSession> {
+    let found = client.find_session(id, false).await?;
+    match found.kind {
+        Some(Kind::App(summary)) => Ok(v1::AppSession { generation: found.generation, ..*summary }),
+        _ => bail!("the cluster's leader is of an earlier release, and cannot show session {}", shown(id)),
+    }
+}
+
+/// The id of the session on which a command acts, and the generation that it must have.
+fn subject(command: &Session) -> (&str, Option<u64>) {
+    match command {
+        Session::Show { session, .. }
+        | Session::Watch { session: Some(session), .. }
+        | Session::Signal { session, .. }
+        | Session::Checkpoint { session, .. }
+        | Session::Snapshot { session, .. }
+        | Session::Query { session, .. }
+        | Session::Logs(SessionLogs { session, .. })
+        | Session::Output(SessionOutput { session, .. }) => (session, None),
+        Session::Restart { session, generation, .. } | Session::Move { session, generation, .. } => {
+            (session, *generation)
+        }
+        Session::Resume { session, generation, .. }
+        | Session::Cancel { session, generation, .. }
+        | Session::Delete { session, generation, .. } => (session.as_deref().unwrap_or_default(), *generation),
+        Session::Start { .. } | Session::List { .. } | Session::Watch { session: None, .. } | Session::App(_) => {
+            ("", None)
+        }
+    }
+}
+
+fn run_other(command: &AppSession, global: &Global, output: &Output) -> Result<ExitCode> {
     block_on(async {
         let client = client(global)?;
         match command {
@@ -163,20 +214,13 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
     })
 }
 
-/// Runs a command that exists for both kinds of session.
-pub(in crate::commands) fn shared(
-    command: &Session,
-    found: &FoundApp,
-    global: &Global,
-    output: &Output,
-) -> Result<ExitCode> {
-    block_on(async { run_shared(command, found, &client(global)?, output).await })
-}
-
-async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output: &Output) -> Result<ExitCode> {
-    let (id, app) = (found.summary.id.as_str(), &found.summary.app);
+async fn run_on_one(command: &Session, client: &Client, output: &Output) -> Result<ExitCode> {
+    let (id, generation) = subject(command);
+    let summary = find(client, id).await?;
+    if let Some(wanted) = generation.filter(|wanted| *wanted != summary.generation) {
+        bail!("session {} has generation {}, not {wanted}", shown(id), summary.generation);
+    }
     let details = || client.get_app_session(id);
-    let refuse = |flags: &[(&str, bool)]| refuse_flags(flags, &format!("{id} is a session of app {app}"));
     match command {
         Session::Show { steps: true, .. } => {
             timeline::show(client, &details().await?, output).await?;
@@ -184,7 +228,7 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
         }
         Session::Show { .. } => {
             let session = details().await?;
-            let generation = Some(found.generation).filter(|generation| *generation > 0);
+            let generation = Some(summary.generation).filter(|generation| *generation > 0);
             let keyed = Keyed { generation, ..Keyed::new(&session, views::Session::of(&session)) };
             output.value(&keyed, |_| text::session(&session, output))?;
             feeds::replay_warnings(client, id, output).await?;
@@ -192,11 +236,9 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
         Session::Watch { .. } => return await_result(client, id, true, output).await,
         Session::Output(args) => feeds::outputs(client, &details().await?, args, output).await?,
         Session::Logs(args) => {
-            refuse(&[("--previous", args.previous)])?;
             feeds::logs(client, &details().await?, args, output).await?;
         }
-        Session::Signal { role, to, after, question, label, payload, .. } => {
-            refuse(&[("--to", to.is_some()), ("--after", after.is_some())])?;
+        Session::Signal { role, question, label, payload, .. } => {
             let request = v1::AppSendRequest {
                 id: id.to_owned(),
                 role: role.clone().unwrap_or_default(),
@@ -210,9 +252,7 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
             output.value(&sent, |_| text::signalled(role.as_deref(), label, buffered))?;
         }
         Session::Query { role, .. } => signals::query(client, id, role.as_deref(), output).await?,
-        Session::Resume { from, role, generation, rollback, accept_changes, undone, answers, why, .. } => {
-            let from_stable = *from == ResumeFrom::Stable;
-            refuse(&[("--from", from_stable), ("--role", role.is_some()), ("--generation", generation.is_some())])?;
+        Session::Resume { rollback, accept_changes, undone, answers, why, .. } => {
             let request = v1::AppControlRequest {
                 rollback: *rollback,
                 accept_changes: *accept_changes,
@@ -224,22 +264,21 @@ async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output
             };
             control(client, request, output).await?;
         }
-        Session::Cancel { generation, why, .. } => {
-            refuse(&[("--generation", generation.is_some())])?;
+        Session::Cancel { why, .. } => {
             control(client, control_request(id, AppAction::Cancel, why.reason.as_deref()), output).await?;
         }
-        Session::Delete { generation, why, descendants, .. } => {
-            refuse(&[("--generation", generation.is_some())])?;
-            deletion::delete_one(client, &found.summary, *descendants, &why.text(), output).await?;
+        Session::Delete { why, descendants, .. } => {
+            deletion::delete_one(client, &summary, *descendants, &why.text(), output).await?;
         }
-        Session::Snapshot { file, blobs, .. } => {
-            refuse(&[("--blobs", blobs.is_some())])?;
+        Session::Snapshot { file, .. } => {
             let taken = client.snapshot_app_session(id).await?;
             snapshot::write(id, &taken, file)?;
             let written = json!({"session": id, "file": file, "stable": taken.positions});
             output.value(&written, |_| format!("session {} is in {}", shown(id), file.display()))?;
         }
-        _ => refuse(&[("this command", true)])?,
+        Session::Restart { role, .. } => relocate::restart(client, &summary, role, output).await?,
+        Session::Move { role, to, .. } => relocate::move_to(client, &summary, role, to.as_deref(), output).await?,
+        _ => bail!("this command takes no single session"),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -147,7 +147,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
 fn shown(page: TcpListener, config: &NodeConfig, access: Access, origins: &[String]) -> Result<(TcpListener, Site)> {
     let nodes = Client::connect(config.peers.values().chain(&config.join))?.with_transport(config.transport.clone());
     let callbacks = nodes.clone().with_secret(config.secret.as_ref());
-    let site = Site::new(&page, nodes, access, None)?.with_callbacks(callbacks);
+    let site = Site::new(&page, nodes, access)?.with_callbacks(callbacks);
     Ok((page, site.with_origins(origins)))
 }
 

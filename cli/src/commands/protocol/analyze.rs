@@ -4,7 +4,7 @@ mod app;
 mod weights;
 
 use anyhow::Result;
-use rekindle_console::start::{Warning, warnings};
+use rekindle_console::preflight::{Warning, unbounded_history};
 use rekindle_console::terminal::format::Format;
 use rekindle_console::terminal::output::Output;
 use rekindle_protocol::recovery::analysis::{NamedAnalysis, advise, analyse, analysis_text, heat_map, named_analysis};
@@ -32,7 +32,7 @@ pub(super) fn run(args: &ProtocolAnalyze, output: &Output) -> Result<()> {
     let policy: Vec<_> = deployment.roles.iter().map(|role| (role.mode, role.fresh_at_borders)).collect();
     let advice = has_settings.then(|| advise(&image, &deployment, &analysis)).flatten();
     let analysis = named_analysis(&analysis, advice.as_ref(), &image);
-    let warnings = if has_settings { warnings(&image, &policy) } else { Vec::new() };
+    let warnings = if has_settings { unbounded_history(&image, &policy) } else { Vec::new() };
     output.value(&Report { analysis, warnings }, text)
 }
 

@@ -2,16 +2,17 @@
 
 mod runtime;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
-use rekindle_console::deployment::as_app;
-use rekindle_console::preflight;
-use rekindle_console::start::{Warning, prepare_sized};
+use anyhow::{Context, Result, anyhow};
+use rekindle_console::apps::app_file::AppFile;
+use rekindle_console::deployment::DeploymentFile;
+use rekindle_console::preflight::{self, Warning};
 use rekindle_console::terminal::output::{Output, Tone};
 use rekindle_console::{exit, protocols};
+use rekindle_node::apps::local_revision;
 use rekindle_protocol::check::{Accepted, CheckOptions, Method, Verdict, sizes_text};
 use rekindle_protocol::code::Code;
 use rekindle_protocol::corpus::{self, CorpusReport};
@@ -23,6 +24,7 @@ use serde::Serialize;
 
 use self::runtime::{RunsAsApp, SecondOpinion};
 use crate::args::{Deny, ProtocolCheck};
+use crate::commands::block_on;
 
 /// Maximum size of a manifest or a baseline.
 const MAX_LIST_BYTES: u64 = 16 << 20;
@@ -129,15 +131,7 @@ fn check_deployment(file: &Path, args: &ProtocolCheck, output: &Output) -> Resul
         error: Option<String>,
         warnings: Vec<Warning>,
     }
-    let sizes = args.sizes.by_family();
-    let checked = if as_app::is_app(file, &sizes) {
-        as_app::manifest(file).map(|_| Vec::new())
-    } else {
-        prepare_sized(file, &[], &sizes).and_then(|prepared| {
-            prepared.check()?;
-            Ok([prepared.warnings(), preflight::check(&prepared)?].concat())
-        })
-    };
+    let checked = block_on(deployment_warnings(file, &args.sizes.by_family()));
     let (error, warnings) = match checked {
         Ok(warnings) => (None, warnings),
         Err(error) => (Some(exit::bounded(&format!("{error:#}"))), Vec::new()),
@@ -155,6 +149,18 @@ fn check_deployment(file: &Path, args: &ProtocolCheck, output: &Output) -> Resul
         text + &format!("{}: {}", file.display(), output.paint(tone, verdict.verdict))
     })?;
     Ok(valid)
+}
+
+async fn deployment_warnings(path: &Path, sizes: &BTreeMap<String, u16>) -> Result<Vec<Warning>> {
+    let file = DeploymentFile::read(path)?;
+    let app = AppFile::read(path).await?;
+    let request = app.in_place()?;
+    local_revision(&request.manifest, |path| request.sources.get(path).cloned()).map_err(|error| anyhow!(error))?;
+    if !sizes.is_empty() {
+        let program = file.program(app.directory(), sizes)?;
+        program.compile_network(file.name.as_deref(), program.sizes()).map_err(protocols::invalid)?;
+    }
+    Ok([preflight::history(&app, path, sizes)?, preflight::programs(&app)?].concat())
 }
 
 fn unreadable(file: &Path, error: &anyhow::Error) -> Report {

@@ -69,16 +69,18 @@ fn from_deployment(path: &Path, args: &RecoveryOptions) -> Result<Subject> {
     }
     let file = DeploymentFile::read(path)?;
     let folder = path.parent().unwrap_or(Path::new(""));
-    if as_app::is_app(path, &args.sizes.by_family()) {
+    let program = file.program(folder, &args.sizes.by_family())?;
+    let Ok(image) = program.compile(file.name.as_deref()) else {
         let roles = as_app::nondeterministic_roles(path, &file)?;
         let policies = roles.into_iter().map(|role| (role, Policy::Checkpoint)).collect();
-        return of_app(&file.program(folder, &args.sizes.by_family())?, file.name.as_deref(), policies);
-    }
-    let (_, image) = file.protocol(folder, &args.sizes.by_family())?;
+        return of_app(&program, file.name.as_deref(), policies);
+    };
     let roles = file.policy(&image).with_context(|| format!("in {}", path.display()))?;
     let roles = roles.into_iter().map(|(mode, fresh_at_borders)| RoleDeployment { mode, fresh_at_borders }).collect();
     let checkpoint_every = file.checkpoint_every.borders();
-    Ok(Subject::Table(image, Deployment { retention: file.retention, roles, checkpoint_every, event_us: None }))
+    // Agents retain every message, whatever the file says.
+    let retention = if file.retention == Retention::Volatile { Retention::Retained } else { file.retention };
+    Ok(Subject::Table(image, Deployment { retention, roles, checkpoint_every, event_us: None }))
 }
 
 fn from_module(path: &Path, args: &RecoveryOptions) -> Result<Subject> {

@@ -6,10 +6,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::harness::support::{Lines, Running, example, finish, last_json, processes_with, rekindle, wait_for};
+use crate::harness::support::{Running, example, finish, last_json, processes_with, rekindle, wait_for};
 
 struct Crawl {
     folder: TempDir,
@@ -105,14 +106,10 @@ fn a_worker_and_the_leader_die_at_once_and_the_index_is_the_same() {
     let recoveries = summary["recoveries"].as_array().expect("a list");
     assert_eq!(recoveries.len(), 1, "{summary}");
     let recovery = &recoveries[0];
-    assert_eq!(recovery["failed"][0]["role"], "F1", "{recovery}");
-    assert_eq!(recovery["failed"][0]["kind"], "worker");
-    assert!(names(&recovery["restarted"]).contains(&"F1"));
-    assert!(!names(&recovery["untouched"]).is_empty(), "{recovery}");
-    assert!(recovery["line"]["F1"].as_u64().is_some_and(|position| position >= 20), "{recovery}");
-    assert_eq!(recovery["reasons"].as_array().map(Vec::len), Some(6), "a reason for every role");
-    let time = |key: &str| recovery[key].as_u64().unwrap_or_else(|| panic!("{key} of {recovery}"));
-    assert!(time("detected_ms") <= time("decided_ms") && time("decided_ms") <= time("resumed_ms"));
+    assert!(recovery["cause"].as_str().is_some_and(|cause| cause.contains("SIGKILL")), "{recovery}");
+    assert_eq!(names(&recovery["restarted"]), ["F1"]);
+    assert_eq!(names(&recovery["unaffected"]).len(), 5, "{recovery}");
+    assert!(String::from_utf8_lossy(&faulty.stderr).contains("the leader, killed"));
 
     assert!(crawl.index("calm.json") == crawl.index("faulty.json"), "the index must be the same to the byte");
     crawl.assert_nothing_left(&["calm.json", "faulty.json"]);
@@ -122,21 +119,13 @@ fn a_worker_and_the_leader_die_at_once_and_the_index_is_the_same() {
 fn text_output_reports_the_crash_and_its_recovery() {
     let crawl = Crawl::new();
     let output = finish(&mut crawl.command("index.json", &["--crash", "F1@20", "--kill-leader", "--color", "never"]));
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
-    for wanted in [
-        "worker of F1 killed",
-        "the leader, killed",
-        "recovery 1: decided",
-        "unaffected",
-        "recovery 1: resumed",
-        "completed",
-    ] {
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{text}");
+    for wanted in ["worker of F1 killed at 20 events", "the leader, killed", "(restarted: F1; unaffected: M, "] {
         assert!(text.contains(wanted), "`{wanted}` is missing in\n{text}");
     }
     assert!(!text.contains('\u{1b}'), "colour is off");
-    let logged = String::from_utf8_lossy(&output.stderr);
-    assert!(!logged.contains("warning:"), "the demo runs without a warning: {logged}");
+    assert!(!text.contains("warning:"), "the demo runs without a warning: {text}");
 }
 
 #[test]
@@ -183,9 +172,9 @@ fn interrupted_by(signal: Signal, status: i32) {
     let crawl = Crawl::new();
     let mut command = crawl.command("index.json", &["--color", "never"]);
     command.env("DELAY_MS", "200");
-    let mut child = Running::start(command.stdout(Stdio::piped()));
-    let lines = Lines::of(&mut child);
-    while !lines.next().expect("it says that it runs").ends_with("running") {}
+    let mut child = Running::start(command.stdout(Stdio::null()).stderr(Stdio::null()));
+    let runs_a_role = |pid: &Pid| processes_with("REKINDLE_ROLE", "M").contains(pid);
+    wait_for("a worker", || processes_with("MARK", crawl.mark()).iter().any(runs_a_role));
     child.signal(signal);
     assert_eq!(child.ended().code(), Some(status));
     crawl.assert_nothing_left(&[]);
@@ -245,6 +234,31 @@ fn reusing_the_name_of_an_ended_session_is_refused_with_its_outcome() {
     let second = crawl.brief("second.json", &flags);
     let talk = String::from_utf8_lossy(&second.stderr);
     assert_eq!(second.status.code(), Some(1), "{talk}");
-    assert!(talk.contains("session `nightly` has completed") && talk.contains("--session"), "{talk}");
+    assert!(talk.contains("session `nightly` has ended: completed") && talk.contains("--session"), "{talk}");
     assert!(!crawl.folder.path().join("second.json").exists(), "nothing ran");
+}
+
+#[test]
+fn a_workflow_is_killed_after_a_step_and_does_not_repeat_it() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let app = r#"import os
+from rekindle import App
+
+app = App("steps")
+
+def note(name: str) -> int:
+    with open("effects", "a") as file:
+        file.write(name)
+    return os.getpid()
+
+@app.workflow
+async def main(ctx) -> bool:
+    return await ctx.step(note, "a") != await ctx.step(note, "b")
+"#;
+    std::fs::write(directory.path().join("app.py"), app).expect("writable");
+    let output = finish(rekindle(["run", "app.py", "--crash", "main@1", "-o", "json"]).current_dir(directory.path()));
+    let session = last_json(&output);
+    assert_eq!(session["result"], true, "the steps ran in two processes: {session}");
+    assert_eq!(session["recoveries"].as_array().map(Vec::len), Some(1), "{session}");
+    assert_eq!(std::fs::read_to_string(directory.path().join("effects")).expect("written"), "ab");
 }

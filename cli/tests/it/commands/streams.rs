@@ -10,6 +10,8 @@ use tempfile::TempDir;
 
 use crate::harness::support::{Running, finish, last_json, rekindle};
 
+const EMIT: &str = r#"echo '{"type":"output","data":7}';"#;
+
 /// A deployment with two roles. A runs `before` ahead of its first message.
 fn deployment(before: &str) -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
@@ -50,12 +52,19 @@ fn talk(output: &Output) -> String {
 
 #[test]
 fn a_job_continues_when_its_stdout_closes_and_keeps_its_exit_status() {
-    for (before, status) in [("", 0), ("exit 7;", 1)] {
+    for (before, status) in [(EMIT, 0), ("exit 7;", 1)] {
         let folder = deployment(before);
         let output = run(folder.path(), &[]).stdout(closed()).stderr(Stdio::piped()).output().expect("it runs");
         assert_eq!(output.status.code(), Some(status), "{}", talk(&output));
-        assert!(talk(&output).contains("standard output was closed"), "{}", talk(&output));
     }
+}
+
+#[test]
+fn standard_output_has_the_outputs_of_the_roles() {
+    let folder = deployment(EMIT);
+    assert_eq!(String::from_utf8_lossy(&finish(&mut run(folder.path(), &[])).stdout), "A: 7\n");
+    let summary = last_json(&finish(&mut run(folder.path(), &["-o", "json"])));
+    assert_eq!(summary["outputs"], serde_json::json!([{"role": "A", "number": 1, "data": 7}]));
 }
 
 #[test]
@@ -103,30 +112,18 @@ fn an_interrupted_run_says_how_to_resume() {
     crate::harness::support::wait_for("the worker", || ready.exists());
     child.signal(Signal::SIGTERM);
     assert_eq!(child.ended().code(), Some(143));
-    let (mut stdout, mut stderr) = (Vec::new(), String::new());
-    child.0.stdout.take().expect("piped").read_to_end(&mut stdout).expect("its output");
+    let mut stderr = String::new();
     child.0.stderr.take().expect("piped").read_to_string(&mut stderr).expect("its talk");
-    let output = Output { status: std::process::ExitStatus::default(), stdout, stderr: Vec::new() };
-    let summary = last_json(&output);
-    assert_eq!(summary["outcome"], "interrupted", "{summary}");
-    let command = summary["go_on_with"].as_str().expect("a command");
-    assert!(command.contains("--session s-1") && command.contains("the data'"), "{command}");
-    assert!(stderr.contains(command), "{stderr}");
-    // The suggested command works once the worker no longer hangs.
-    let file = std::fs::read_to_string(folder.path().join("ping.toml")).expect("the file");
-    assert!(file.contains("sleep 1000;"));
+    assert!(stderr.contains("the same command with --session s-1 resumes"), "{stderr}");
     std::fs::remove_file(&ready).expect("it was there");
-    let again =
-        format!("{} {}", crate::harness::support::REKINDLE, command.strip_prefix("rekindle ").expect("the program"));
-    let mut child = Running::start(Command::new("sh").args(["-c", &format!("exec {again}")]).stdout(Stdio::null()));
+    let mut child = Running::start(run(folder.path(), &flags).stdout(Stdio::null()).stderr(Stdio::null()));
     crate::harness::support::wait_for("the worker again", || ready.exists());
     child.signal(Signal::SIGTERM);
     assert_eq!(child.ended().code(), Some(143));
 
-    let folder = deployment("sleep 1000;");
+    let folder = deployment(": > ready; sleep 1000;");
     let mut child = Running::start(run(folder.path(), &[]).stdout(Stdio::piped()).stderr(Stdio::piped()));
-    let mut lines = BufReader::new(child.0.stdout.take().expect("piped"));
-    lines.read_line(&mut String::new()).expect("its first line");
+    crate::harness::support::wait_for("the worker", || folder.path().join("ready").exists());
     child.signal(Signal::SIGTERM);
     child.ended();
     let mut stderr = String::new();
@@ -136,7 +133,7 @@ fn an_interrupted_run_says_how_to_resume() {
 
 #[test]
 fn unwritable_output_is_an_error_but_a_closed_pipe_is_not() {
-    let folder = deployment("");
+    let folder = deployment(EMIT);
     let good = folder.path().join("ping.scr");
     let bad = folder.path().join("bad.scr");
     std::fs::write(&bad, "module bad;\nglobal protocol Bad(role A) {\n  x() from A to Z;\n}\n").expect("writable");

@@ -119,3 +119,14 @@ fn a_wait_for_an_external_role_is_an_error() {
     let error = last_json(&output)["error"].to_string();
     assert!(error.contains("external role `A`"), "{error}");
 }
+
+#[test]
+fn without_a_role_each_is_tested_up_to_the_limit() {
+    let job = Job::new("restart", "", TOTAL);
+    let output = finish(rekindle(["test", "--events", "2"]).arg(job.0.path().join("sum.toml")));
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    for role in ["A", "B"] {
+        assert!(text.contains(&format!("{role} has 2 events; it was killed after 2 of them")), "{text}");
+    }
+}

@@ -59,7 +59,6 @@ fn a_protocol_that_prevents_garbage_collection_gets_a_warning() {
     assert_eq!(warned("Ping", "recovery = \"all-for-one\"", "checkpoint"), [""; 0]);
     for (protocol, top, of_b, because) in [
         ("Ping", "", "restart", "role `B` can only start over"),
-        ("Ping", "recovery = \"one-for-one\"", "checkpoint", "its strategy ignores the protocol"),
         ("Apart", "", "stateless", "roles `A`, `C` can loop inside a `par`"),
     ] {
         let warnings = warned(protocol, top, of_b);

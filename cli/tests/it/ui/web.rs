@@ -19,11 +19,6 @@ const DEPLOYMENT: &str = r#"protocol = "talk.scr"
 roles.A = { command = ["sh", "-c", "echo '{\"type\":\"send\",\"to\":\"B\",\"label\":\"go\"}'; exec sleep 1000"] }
 roles.B = { command = ["sh", "-c", "echo '<img src=x onerror=alert(1)>' >&2; echo '{\"type\":\"receive\"}'; exec sleep 1000"] }
 "#;
-const SEQUENCES: &str = include_str!("../../../testdata/sequence.js");
-/// Counts the roles, recovery lines and restarted roles, and checks whether anything is marked as undone.
-const CHART: &str = "[document.querySelectorAll('.head').length, document.querySelectorAll('.recovery .line').length, \
-                     document.querySelectorAll('.recovery text.restarted').length, \
-                     document.querySelectorAll('#sequence .undone').length > 0]";
 /// Counts the interactive elements that have no accessible name.
 pub(crate) const COUNT_UNLABELLED: &str = "[...document.querySelectorAll('a, button, input, select')].filter((element) => \
                         !element.innerText && !element.ariaLabel && !element.labels?.length).length";
@@ -51,19 +46,13 @@ fn a_run_can_be_watched_in_a_browser_after_its_end_too() {
     run.arg(example("crawler/crawler.toml")).arg("--env").arg(format!("INDEX={}", index.display()));
     let mut run = Running::start(run.stdout(Stdio::null()).stderr(fs::File::create(&said).expect("writable")));
     let said = || fs::read_to_string(&said).expect("written");
-    wait_for("the session to end", || said().contains("has ended; the web UI stays"));
+    wait_for("the session to end", || said().contains("the web server stays up"));
     let said = said();
-    let address = said.lines().find_map(|line| line.strip_prefix("in a browser: ")).expect("an address");
+    let address = said.lines().find_map(|line| line.strip_prefix("web UI: ")).expect("an address");
 
-    browser.open(address);
+    browser.open(&format!("{address}#/sessions/crawl"));
     browser.reads("completed");
-    browser.reads("back to 20, 20 events undone");
-    browser.wait_for("document.querySelectorAll('.recovery').length === 1");
-    assert_eq!(browser.value(CHART), json!([6, 1, 6, true]));
-    // The last message of the session, which ended before the page was opened.
-    browser.wait_for(
-        "[...document.querySelectorAll('.message title')].some((it) => it.textContent === 'done from M to F2')",
-    );
+    browser.reads("was killed by signal 9");
     browser.reads("crawled 100 addresses");
     assert_eq!(browser.value(COUNT_UNLABELLED), json!(0));
     for width in [360, 1400] {
@@ -72,10 +61,10 @@ fn a_run_can_be_watched_in_a_browser_after_its_end_too() {
     }
     assert_eq!(browser.complaints(), Vec::<String>::new());
 
-    run.signal(Signal::SIGINT);
+    run.signal(Signal::SIGTERM);
     assert!(run.ended().success(), "{said}");
     browser.reads("The server no longer responds. This is the state as of");
-    browser.reads("back to 20, 20 events undone");
+    browser.reads("was killed by signal 9");
 }
 
 #[test]
@@ -86,8 +75,8 @@ fn the_web_ui_allows_what_a_token_permits() {
     site.create("guest", &[]);
     site.create("ops", &["--permission", "operate"]);
     let token = |name: &str| fs::read_to_string(site.path(name)).expect("written").trim().to_owned();
-    fs::write(site.path("shown.toml"), DEPLOYMENT).expect("written");
-    let started = site.with("--secret-file", "secret", &["session", "start", "shown.toml", "--session", "s"]);
+    fs::write(site.path("job/shown.toml"), DEPLOYMENT).expect("written");
+    let started = site.with("--secret-file", "secret", &["session", "start", "job/shown.toml", "--session", "s"]);
     assert!(started.status.success(), "{started:?}");
 
     browser.open(&format!("http://127.0.0.1:{port}/#/sessions/s"));
@@ -103,9 +92,8 @@ fn the_web_ui_allows_what_a_token_permits() {
     enter(&mut browser, &token("guest"));
     // User-supplied text is escaped wherever it appears.
     browser.reads("<img src=x onerror=alert(1)>");
-    browser.wait_for("document.querySelector('.message title')?.textContent === 'go from A to B'");
     browser.reads("1 node, node 1 leads");
-    assert_eq!(browser.value("[...document.querySelectorAll('main img, main button')].length"), json!(0));
+    assert_eq!(browser.value("[...document.querySelectorAll('main img, main .title button')].length"), json!(0));
 
     browser.value("sessionStorage.clear(); location.reload()");
     browser.reads("Sign in");
@@ -113,7 +101,7 @@ fn the_web_ui_allows_what_a_token_permits() {
     browser.wait_for("[...document.querySelectorAll('button')].some((button) => button.innerText === 'Cancel')");
     browser.value("[...document.querySelectorAll('button')].find((button) => button.innerText === 'Cancel').focus()");
     browser.press("Enter", 13);
-    browser.reads("Cancel s? It cannot be resumed.");
+    browser.reads("Cancel s? Its roles clean up");
     browser.press("Tab", 9);
     browser.press("Enter", 13);
     browser.reads("cancelled");
@@ -140,21 +128,21 @@ fn the_web_api_requires_the_same_origin_and_a_permission() {
         page.0 == 200 && page.1.contains("content-security-policy: default-src 'none'; script-src 'self'"),
         "{page:?}"
     );
-    let listed = call(port, "GET /api/sessions", &[&host, &shown], "");
-    assert_eq!((listed.0, said(&listed)), (200, json!({ "sessions": [], "count": 0 })));
-    for path in ["cluster", "sessions", "sessions/s", "sessions/s/logs"] {
+    let found = call(port, "GET /api/find?id=s", &[&host, &shown], "");
+    assert_eq!((found.0, said(&found)), (200, json!({ "app": null })));
+    for path in ["cluster", "find?id=s", "app-session?id=s"] {
         let refused = call(port, &format!("GET /api/{path}"), &[&host], "");
         assert!(refused.0 == 401 && refused.1.contains("no-store"), "{path}: {refused:?}");
     }
-    let foreign = call(port, "GET /api/sessions", &[&host, &shown, "Origin: http://evil.example"], "");
+    let foreign = call(port, "GET /api/v1/sessions", &[&host, &shown, "Origin: http://evil.example"], "");
     assert_eq!(foreign.0, 403, "{foreign:?}");
-    for (path, body) in [("sessions/s/cancel", r#"{"generation":1}"#), ("agents/east/drain", "{}")] {
+    for (path, body) in [("v1/sessions/s/cancel", "{}"), ("agents/east/drain", "{}")] {
         let request = format!("POST /api/{path}");
         assert_eq!(call(port, &request, &[&host], body).0, 401, "{path}");
         let refused = call(port, &request, &[&host, &shown], body);
         assert!(refused.0 == 403 && refused.2.contains("it needs `"), "{path}: {refused:?}");
     }
-    assert_eq!(call(port, "POST /api/sessions/s/burn", &[&host, &shown], "{}").0, 400);
+    assert_eq!(call(port, "POST /api/agents/east/burn", &[&host, &shown], "{}").0, 400);
 }
 
 /// A single node without a secret.
@@ -163,18 +151,6 @@ fn node(folder: &TempDir, web: &str) -> Command {
     let mut node = rekindle(["node", "start", "--id", "1", "--peers", &peers, "--web", web]);
     node.arg("--data-dir").arg(folder.path().join("node")).stdout(Stdio::null()).stderr(Stdio::null());
     node
-}
-
-/// The sessions and their observations come from `testdata/sequence.js`.
-#[test]
-fn the_chart_is_ordered_for_any_sequence_of_observations() {
-    let Some(mut browser) = Browser::start() else { return };
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), reserve_port());
-    let _node = Running::start(&mut node(&folder, &format!("127.0.0.1:{port}")));
-    wait_for("the page", || TcpStream::connect(("127.0.0.1", port)).is_ok());
-    browser.open(&format!("http://127.0.0.1:{port}/"));
-    browser.reads("No sessions yet");
-    assert_eq!(browser.value(&format!("const SEEDS = 50;\n{SEQUENCES}")), json!([]));
 }
 
 #[test]
@@ -187,7 +163,7 @@ fn without_a_secret_the_web_ui_serves_only_local_addresses() {
     let _node = Running::start(&mut node(&folder, &format!("127.0.0.1:{port}")));
     wait_for("the page", || TcpStream::connect(("127.0.0.1", port)).is_ok());
     let host = format!("Host: localhost:{port}");
-    wait_for("a leader", || call(port, "GET /api/sessions", &[&host], "").0 == 200);
-    let rebound = call(port, "GET /api/sessions", &["Host: evil.example", "Sec-Fetch-Site: same-origin"], "");
+    wait_for("a leader", || call(port, "GET /api/v1/sessions", &[&host], "").0 == 200);
+    let rebound = call(port, "GET /api/v1/sessions", &["Host: evil.example", "Sec-Fetch-Site: same-origin"], "");
     assert!(rebound.0 == 403 && rebound.2.contains("open the web UI at its IP address"), "{rebound:?}");
 }

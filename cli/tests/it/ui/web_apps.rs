@@ -166,7 +166,7 @@ fn app_sessions_are_found_inspected_and_controlled() {
     click(&mut browser, "Send");
     shows(&mut browser, "#result pre", &[&format!("[\"approve\",{{\"limit\":{LARGE_INTEGER}}}]")]);
 
-    // The URL form for a deployment file's session also opens an app session.
+    // The short form of the URL also opens a session.
     browser.value("location.hash = '#/sessions/stuck'");
     shows(&mut browser, ".title .phase", &["paused"]);
     click(&mut browser, "Terminate");

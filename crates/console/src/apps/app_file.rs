@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use rekindle_files::format_size;
+use rekindle_launch::json_lines::{COMMAND, Spec};
 use rekindle_launch::python::{Dependencies, Variables};
 use rekindle_launch::{WORKING_DIRECTORY_FILE, dotenv};
 use rekindle_proto::v1;
@@ -26,6 +27,11 @@ use crate::terminal::stderr_log::say;
 /// Whether a file is an app rather than a deployment file.
 pub fn is_app_file(file: &Path) -> bool {
     Language::of(file).is_some()
+}
+
+/// Whether a file is a deployment file, whose roles are JSON-lines workers.
+pub fn is_deployment_file(file: &Path) -> bool {
+    !is_app_file(file)
 }
 
 /// An app whose protocol is valid.
@@ -99,8 +105,38 @@ impl AppFile {
         load_protocol(&self.description.directory, workflows.get(workflow).unwrap_or(&self.description.manifest))
     }
 
-    fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
+    pub(crate) fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
         self.description.manifest.get(key)
+    }
+
+    /// The directory to which the manifest's paths are relative.
+    pub fn directory(&self) -> &Path {
+        &self.description.directory
+    }
+
+    /// The manifest's settings of each role.
+    pub fn roles(&self) -> BTreeMap<String, serde_json::Value> {
+        self.get("roles").unwrap_or_default()
+    }
+
+    /// The roles whose workers speak JSON lines, each with how its worker is started.
+    pub fn json_lines_workers(&self) -> BTreeMap<String, Spec> {
+        let spec = |role: &serde_json::Value| {
+            let words: Vec<String> = serde_json::from_value(role.get("command")?.clone()).ok()?;
+            let (argument, _) = words.split_last().filter(|(_, program)| **program == COMMAND)?;
+            serde_json::from_str(argument).ok()
+        };
+        self.roles().into_iter().filter_map(|(name, role)| Some((name, spec(&role)?))).collect()
+    }
+
+    /// Lets a single agent without labels run every role.
+    pub fn ignore_placement(&mut self) -> Result<()> {
+        let mut roles = self.roles();
+        for role in roles.values_mut().filter_map(serde_json::Value::as_object_mut) {
+            role.remove("labels");
+        }
+        self.set("roles", &roles)?;
+        self.set("spread", &())
     }
 
     /// Overrides a key of the manifest.
@@ -234,7 +270,8 @@ fn load_protocol(directory: &Path, manifest: &Manifest) -> Result<Option<Program
     };
     let counts: BTreeMap<_, _> = roles.iter().filter_map(count).collect();
     let (external, with_code) = roles.keys().cloned().partition(|name| roles[name]["external"] == true);
-    let program = load(&main, &[], &mut |path| read(path).ok()).map_err(protocols::invalid)?;
+    let include: Vec<String> = manifest.get("module_paths").unwrap_or_default();
+    let program = load(&main, &include, &mut |path| read(path).ok()).map_err(protocols::invalid)?;
     Ok(Some(program.with_sizes(counts).with_code_for(with_code).with_external(external)))
 }
 

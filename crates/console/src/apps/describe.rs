@@ -155,7 +155,8 @@ fn relocated(word: &str, directory: &Path, prefix: &Path) -> String {
 async fn describe_alone(file: &Path, variables: &Variables) -> Result<Description> {
     let (name, target) = (file.display(), Target::resolve(file)?);
     let Some(language) = Language::of(file) else {
-        if rekindle_files::has_extension(file, "toml") {
+        // The reader of deployment files has a hint for a protocol.
+        if ["toml", "scr"].iter().any(|extension| rekindle_files::has_extension(file, extension)) {
             return describe_deployment(file);
         }
         bail!("{name} is not an app file: it must be executable, or its name must end in .py, .ts, .js or .toml");

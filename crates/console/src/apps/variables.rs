@@ -3,11 +3,13 @@
 use std::path::Path;
 
 use anyhow::Result;
+pub use rekindle_launch::json_lines::DEADLINE_VARIABLE;
 use rekindle_launch::python::Variables;
 use rekindle_rpc::{Client, ClientError};
 
-use super::app_file::AppFile;
+use super::app_file::{AppFile, is_deployment_file};
 use super::lint::Lint;
+use super::naming::MARK_VARIABLE;
 use crate::terminal::output::shown;
 use crate::terminal::stderr_log::say;
 
@@ -47,6 +49,9 @@ pub async fn read_for_cluster(
         app = AppFile::read_with(file, &Vec::from_iter(all.clone()), lint).await?;
     }
     app.add_environment(&[(NAMES_VARIABLE.to_owned(), names(&all))])?;
+    if is_deployment_file(file) {
+        app.add_environment(&[(MARK_VARIABLE.to_owned(), "1".to_owned())])?;
+    }
     Ok((app, client))
 }
 

@@ -15,8 +15,6 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tokio::sync::Notify;
-
 /// The most bytes that may be queued.
 const CAPACITY_BYTES: usize = 1 << 20;
 /// Texts are batched up to this size, which a pipe writes atomically.
@@ -26,11 +24,11 @@ const BATCH_BYTES: usize = 4 << 10;
 const LINGER: Duration = Duration::from_millis(1);
 
 /// Formats the notice that replaces this many dropped texts.
-pub type DropNotice = fn(u64) -> String;
+pub(crate) type DropNotice = fn(u64) -> String;
 
 /// A handle to the queue. Its thread lives as long as the process.
 #[derive(Clone)]
-pub struct Queue {
+pub(crate) struct Queue {
     shared: Arc<Shared>,
 }
 
@@ -41,8 +39,6 @@ struct Shared {
     more: Condvar,
     /// Signalled when a write completes or fails.
     moved: Condvar,
-    /// The same as `moved`, for async tasks.
-    told: Notify,
 }
 
 #[derive(Default)]
@@ -59,8 +55,6 @@ struct State {
     sleeps: bool,
     /// The number of completed writes, by which waiters detect progress.
     written: u64,
-    /// The first write error. Later writes are still tried, since a full disk may recover.
-    failure: Option<io::Error>,
 }
 
 impl State {
@@ -71,7 +65,7 @@ impl State {
 
 impl Queue {
     /// Starts the thread that writes to `target`.
-    pub fn start(name: &str, target: impl Write + Send + 'static, dropped: DropNotice) -> io::Result<Self> {
+    pub(crate) fn start(name: &str, target: impl Write + Send + 'static, dropped: DropNotice) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let queue = Queue { shared: Arc::clone(&shared) };
         thread::Builder::new().name(name.to_owned()).spawn(move || shared.write_all(target, dropped))?;
@@ -79,34 +73,23 @@ impl Queue {
     }
 
     /// Queues a text, which includes its line break. Drops it if the queue is full.
-    pub fn offer(&self, text: Vec<u8>) {
+    pub(crate) fn offer(&self, text: Vec<u8>) {
         let mut state = self.shared.state();
         // After one drop, drop all texts until the notice about the gap has been written.
         if state.dropped > 0 || state.bytes + text.len() > CAPACITY_BYTES {
             state.dropped += 1;
             state.dropped_total += 1;
         } else {
-            self.push(&mut state, text);
+            state.bytes += text.len();
+            state.waiting.push_back(text);
         }
         if std::mem::take(&mut state.sleeps) {
             self.shared.more.notify_one();
         }
     }
 
-    /// Enqueues a text that must not be dropped: the last one, of bounded size.
-    pub fn force_push(&self, text: Vec<u8>) {
-        self.push(&mut self.shared.state(), text);
-        self.shared.more.notify_one();
-    }
-
-    #[allow(clippy::unused_self, reason = "reads as what it is: the queue takes a text")]
-    fn push(&self, state: &mut State, text: Vec<u8>) {
-        state.bytes += text.len();
-        state.waiting.push_back(text);
-    }
-
     /// Waits until the queue is drained. Gives up if no write completes for `timeout`.
-    pub fn flush(&self, timeout: Duration) {
+    pub(crate) fn flush(&self, timeout: Duration) {
         let mut state = self.shared.state();
         let mut seen = state.written;
         let mut deadline = Instant::now() + timeout;
@@ -123,25 +106,9 @@ impl Queue {
         }
     }
 
-    /// Completes when every queued text has been written or its write has failed.
-    pub async fn flushed(&self) {
-        loop {
-            let told = self.shared.told.notified();
-            if self.shared.state().idle() {
-                return;
-            }
-            told.await;
-        }
-    }
-
     /// How many texts were dropped so far.
     pub(crate) fn dropped_total(&self) -> u64 {
         self.shared.state().dropped_total
-    }
-
-    /// Takes the first write error, if any.
-    pub fn failure(&self) -> Option<io::Error> {
-        self.shared.state().failure.take()
     }
 }
 
@@ -153,16 +120,13 @@ impl Shared {
     fn write_all(&self, mut target: impl Write, dropped: DropNotice) {
         loop {
             let text = self.next(dropped);
-            let outcome = target.write_all(&text).and_then(|()| target.flush());
+            // Later writes are still tried, since a full disk may recover.
+            drop(target.write_all(&text).and_then(|()| target.flush()));
             let mut state = self.state();
             state.busy = false;
             state.written += 1;
-            if let Err(error) = outcome {
-                state.failure.get_or_insert(error);
-            }
             drop(state);
             self.moved.notify_all();
-            self.told.notify_waiters();
         }
     }
 
@@ -245,26 +209,13 @@ mod tests {
     }
 
     #[test]
-    fn the_last_text_is_never_dropped() {
-        let (queue, key, texts) = gated();
-        for _ in 0..5 {
-            queue.offer(vec![b'x'; CAPACITY_BYTES / 2]);
-        }
-        queue.force_push(b"last\n".to_vec());
-        drop(key);
-        queue.flush(Duration::from_secs(60));
-        assert!(texts.try_iter().any(|text| text == "last\n"));
-    }
-
-    #[test]
-    fn a_closed_reader_is_reported_once_and_blocks_nothing() {
+    fn a_closed_reader_blocks_nothing() {
         let (queue, key, texts) = gated();
         drop((key, texts));
         for _ in 0..10 {
             queue.offer(b"x\n".to_vec());
         }
         queue.flush(Duration::from_secs(60));
-        assert_eq!(queue.failure().map(|error| error.kind()), Some(io::ErrorKind::BrokenPipe));
-        assert!(queue.failure().is_none());
+        assert!(queue.shared.state().idle());
     }
 }

@@ -18,8 +18,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 static QUEUE: OnceLock<Queue> = OnceLock::new();
-/// Set while another queue writes to the terminal that standard error is attached to.
-static REDIRECT: Mutex<Option<Queue>> = Mutex::new(None);
 /// The status line, redrawn below all other output. Empty if there is none.
 static STATUS: Mutex<String> = Mutex::new(String::new());
 const CLEAR_LINE: &[u8] = b"\r\x1b[2K";
@@ -72,11 +70,6 @@ fn object(level: Level, target: &str, message: &str) -> Value {
     json!({ "timestamp": timestamp, "level": level.as_str(), "target": target, "message": message })
 }
 
-/// Redirects further log lines to `queue`; `None` ends the redirection.
-pub(crate) fn redirect_to(queue: Option<Queue>) {
-    *REDIRECT.lock().unwrap_or_else(PoisonError::into_inner) = queue;
-}
-
 /// The number of lines dropped because standard error was not read.
 pub fn dropped() -> u64 {
     QUEUE.get().map_or(0, Queue::dropped_total)
@@ -102,9 +95,6 @@ fn enqueue(text: Vec<u8>) {
 }
 
 fn offer(text: Vec<u8>) {
-    if let Some(queue) = &*REDIRECT.lock().unwrap_or_else(PoisonError::into_inner) {
-        return queue.offer(text);
-    }
     match QUEUE.get() {
         Some(queue) => queue.offer(text),
         // The queue is not started yet, so no task is running. A closed standard error is not fatal.
@@ -114,9 +104,6 @@ fn offer(text: Vec<u8>) {
 
 /// Flushes the queued text, unless the reader has stalled.
 pub fn finish() {
-    if let Some(queue) = &*REDIRECT.lock().unwrap_or_else(PoisonError::into_inner) {
-        queue.flush(FLUSH_TIMEOUT);
-    }
     if let Some(queue) = QUEUE.get() {
         queue.flush(FLUSH_TIMEOUT);
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_statemachine::printable;
 use serde_json::Value;
 
-use super::recording::Event;
+use crate::tracker::Message;
 
 /// The maximum number of characters shown of a value.
 const VALUE_CHARS: usize = 80;
@@ -24,9 +24,9 @@ pub(super) struct Difference {
 
 /// The differences in the messages that `peer` received from the role `tested`. The comparison stops at the first different label, because
 /// the runs have then taken different branches.
-pub(super) fn differences(tested: &str, peer: &str, before: &[Event], now: &[Event]) -> Vec<Difference> {
+pub(super) fn differences(tested: &str, peer: &str, before: &[Message], now: &[Message]) -> Vec<Difference> {
     let mut found = Vec::new();
-    let heard = before.iter().zip(now).filter(|(before, _)| !before.sent && before.peer == tested);
+    let heard = before.iter().zip(now).filter(|(before, _)| !before.is_sent && before.peer == tested);
     for (number, (before, now)) in (1..).zip(heard) {
         let which = format!("its message {number} to {peer}");
         if before.label != now.label {
@@ -34,7 +34,8 @@ pub(super) fn differences(tested: &str, peer: &str, before: &[Event], now: &[Eve
             found.push(Difference { place: None, text: format!("{which} is `{is}`, it was `{was}`") });
             break;
         }
-        walk(&before.payload, &now.payload, &Path::default(), &mut |path, was, is| {
+        let [old, new] = [before, now].map(|message| serde_json::from_slice(&message.payload).unwrap_or_default());
+        walk(&old, &new, &Path::default(), &mut |path, was, is| {
             let label = printable::printable(&now.label);
             let text = format!("{which}, `{label}`, has {is}{}, it had {was}", path.at());
             found.push(Difference { place: Some((now.label.clone(), path.kind.clone())), text });
@@ -116,11 +117,11 @@ mod tests {
 
     use super::*;
 
-    fn heard(label: &str, payload: Value) -> Event {
-        Event { sent: false, peer: "B".into(), label: label.into(), payload, line: None }
+    fn heard(label: &str, payload: impl std::fmt::Display) -> Message {
+        Message { is_sent: false, peer: "B".into(), label: label.into(), payload: payload.to_string().into() }
     }
 
-    fn texts(before: &[Event], now: &[Event]) -> Vec<String> {
+    fn texts(before: &[Message], now: &[Message]) -> Vec<String> {
         differences("B", "A", before, now).into_iter().map(|difference| difference.text).collect()
     }
 
@@ -157,8 +158,8 @@ mod tests {
 
     #[test]
     fn messages_from_other_roles_are_ignored() {
-        let other = Event { peer: "C".into(), ..heard("news", json!(1)) };
-        let now = Event { payload: json!(2), ..other.clone() };
+        let other = Message { peer: "C".into(), ..heard("news", json!(1)) };
+        let now = Message { payload: "2".into(), ..other.clone() };
         assert!(texts(&[other], &[now]).is_empty());
     }
 }

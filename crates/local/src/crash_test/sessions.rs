@@ -1,61 +1,54 @@
 //! Runs the sessions of a crash test, in which the other roles are either recorded or replayed.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use rekindle_console::outputs::Reader;
-use rekindle_console::start::{Prepared, prepare_sized};
+use futures::TryStreamExt;
+use rekindle_console::apps::app_file::AppFile;
+use rekindle_console::apps::lint::Lint;
+use rekindle_console::apps::random_id;
 use rekindle_console::terminal::stderr_log::say;
-use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
-use rekindle_proto::v1;
-use rekindle_protocol::image::Image;
-use rekindle_protocol::recovery::policy::Mode;
+use rekindle_launch::json_lines::{COMMAND, Spec};
+use rekindle_proto::v1::{self, AppAction, AppStatus};
+use rekindle_protocol::network::declared_name;
 use rekindle_rpc::Client;
-use rekindle_statemachine::spec::{ProcessSpec, RoleSpec};
+use serde_json::json;
 use tokio::time::sleep;
 
-use super::Options;
 use super::compare::{Difference, FieldPaths, Outputs, differences, output_differences};
-use super::recording::{self, Event};
+use super::{Options, stand_in};
+use crate::tracker::{Point, Progress, Tracker, Trail};
 
 /// How often a session is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A session is stuck if it makes no progress for this long, and for `STALL_FACTOR` times the baseline's longest pause.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the other roles may be idle while an external role has to send.
-const SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 const STALL_FACTOR: u32 = 4;
-/// Restarts that the tested deployment must allow, whatever its file specifies.
-const MIN_RESTART_BUDGET: u32 = 20;
+/// How long the other roles may be idle while an external role can send.
+const SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Name of the first session, in which every role runs its real worker.
-const BASELINE_SESSION: &str = "as-it-is";
-
-/// The tested role and the deployment in which it runs.
-pub(super) struct Harness {
-    tested: String,
-    folder: PathBuf,
-    /// The baseline deployment: every role runs its real worker, and the messages of the other roles are recorded.
-    own: Prepared,
-    /// Roles whose messages come from `session signal`.
-    external: Vec<String>,
-    deployment: (PathBuf, Vec<(String, String)>, BTreeMap<String, u16>),
+/// A cluster that runs one session at a time, and whose agent has the tracker as its probe.
+pub struct Harness<'a> {
+    pub options: &'a Options<'a>,
+    pub client: Client,
+    pub tracker: &'a Tracker,
 }
 
-/// The messages that the other roles sent and received in the baseline session.
+/// The baseline session, in which every role has run its real worker.
 pub(super) struct Recording {
+    tested: String,
     /// The number of events that the tested role performed.
     pub(super) events: u64,
-    /// The events of each other role.
-    lines: Vec<(String, Vec<Event>)>,
+    /// What each other role did.
+    others: BTreeMap<String, Trail>,
     /// The outputs of the tested role.
     outputs: Outputs,
-    /// Whether the baseline session ran to completion.
+    /// Whether the session ran to completion.
     ends: bool,
-    /// The deployment in which every role except the tested one is replayed.
-    cast: Prepared,
+    /// The app in which every role except the tested one is replayed.
+    cast: String,
     stall_timeout: Duration,
 }
 
@@ -68,7 +61,7 @@ pub(super) enum End {
     Enough,
     /// The session was paused, failed or was cancelled, with the reason.
     Stopped(String),
-    /// The session stalled, with a description of what each role was waiting for.
+    /// The session stalled, with the time for which it did.
     Silent(String),
 }
 
@@ -76,104 +69,98 @@ pub(super) enum End {
 pub(super) struct ReplayResult {
     pub(super) end: End,
     pub(super) differences: Vec<Difference>,
-    pub(super) recoveries: u32,
+    pub(super) recoveries: u64,
+    pub(super) has_crashed: bool,
 }
 
-impl Harness {
-    pub(super) fn new(args: &Options, folder: &Path) -> Result<Self> {
-        let mut own = prepare_sized(&args.file, &args.env, &args.sizes)?;
-        rekindle_console::preflight::check_scripts(&own)?;
-        let external = own.roles().filter(|(_, role)| role.is_external());
-        let external: Vec<String> = external.map(|(name, _)| name.to_owned()).collect();
-        if external.contains(&args.role) {
-            bail!("role `{}` is external, so it has no worker to test\nhint: name another role with --role", args.role);
+struct Watched {
+    end: End,
+    session: v1::AppSession,
+    /// As they were before the session was terminated.
+    trails: BTreeMap<String, Trail>,
+    /// The longest period without progress.
+    silence: Duration,
+}
+
+impl Options<'_> {
+    /// The deployment file as an app for the embedded cluster.
+    pub async fn app(&self) -> Result<AppFile> {
+        let mut app = AppFile::read_local(self.file, self.env, Lint::Off).await?;
+        app.ignore_placement()?;
+        // The recording has one instance of each role, and the file's limit must not forbid the test's own crash.
+        app.set("evict_after_ms", &0)?;
+        app.set("max_restarts", &())?;
+        Ok(app)
+    }
+}
+
+impl Harness<'_> {
+    /// Runs and records the baseline session, until it ends or the tested role has performed the most events.
+    pub(super) async fn record(&self, tested: &str) -> Result<Recording> {
+        let app = self.client.deploy(self.options.app().await?.in_place()?).await?.app;
+        let limit = Point { role: tested.to_owned(), events: self.options.events + 1 };
+        self.tracker.follow(&random_id(), Vec::new()).limit = Some(limit);
+        let Watched { end, session, mut trails, silence } = self.watch(&app, None, |it| it.has_reached_limit).await?;
+        let failure = match end {
+            End::Stopped(why) | End::Silent(why) => Some(why),
+            End::Completed | End::Enough => trails
+                .iter()
+                .find(|(_, trail)| trail.starts > 1)
+                .map(|(role, _)| format!("the worker of {role} was restarted")),
+        };
+        if let Some(why) = failure {
+            let file = self.options.file.display();
+            bail!("the session does not complete even without a crash: {why}\nhint: `rekindle run {file}` shows it");
         }
-        let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();
-        let notes = folder.to_str().context("the path of the temporary directory is not UTF-8")?.to_owned();
-        own.change_roles(|name, role| {
-            if name != args.role {
-                let recorder = [&program, "stand-in", "record", &notes, "--"].map(str::to_owned);
-                role.command.splice(0..0, recorder);
-            }
-        });
-        let deployment = (args.file.clone(), args.env.clone(), args.sizes.clone());
-        Ok(Harness { tested: args.role.clone(), folder: folder.to_owned(), own, external, deployment })
-    }
-
-    pub(super) fn image(&self) -> &Image {
-        &self.own.image
-    }
-
-    /// Runs and records the baseline session, until it ends or the tested role has performed `most` events.
-    pub(super) async fn record(&self, client: &Client, most: u64) -> Result<Recording> {
-        let enough = |session: &v1::Session, idle: Duration| {
-            let now = |name: &str| session.roles.iter().find(|role| role.name == name)?.now.as_ref();
-            if now(&self.tested).is_some_and(|now| now.position >= most) {
-                return Ok(true);
-            }
-            let must_send = |now: &v1::RoleNow| !now.next.is_empty() && now.next.iter().all(|next| next.contains('!'));
-            match self.external.iter().find(|name| idle > SIGNAL_TIMEOUT && now(name).is_some_and(must_send)) {
-                Some(name) => bail!(
-                    "the session waits for a signal from the external role `{name}`, and `rekindle test` sends none\n\
-                     hint: test a copy of the deployment file in which `{name}` has a worker that sends fixed answers"
-                ),
-                None => Ok(false),
-            }
-        };
-        let watched = watch(client, &self.own, BASELINE_SESSION, None, enough).await?;
-        let ends = match watched.end {
-            End::Completed => true,
-            End::Enough => false,
-            End::Stopped(why) | End::Silent(why) => bail!(
-                "the session does not complete even without a crash: {why}\nhint: `rekindle run {}` shows it",
-                self.deployment.0.display()
-            ),
-        };
-        let others = self.image().roles.iter().filter(|name| **name != self.tested);
-        let lines = others.map(|name| Ok((name.clone(), recording::read(&recording::said(&self.folder, name))?)));
-        let lines: Vec<(String, Vec<Event>)> = lines.collect::<Result<_>>()?;
-        let with_it = lines.iter().flat_map(|(_, events)| events).filter(|event| event.peer == self.tested);
-        let events = u64::try_from(with_it.count())?;
+        let events = trails.remove(tested).map_or(0, |trail| trail.events);
         if events == 0 {
-            bail!("{} has no event in this session, so there is nothing to test", self.tested);
+            bail!("{tested} has no event in this session, so there is nothing to test");
         }
-        let stall_timeout = STALL_TIMEOUT.max(watched.silence * STALL_FACTOR);
-        let outputs = self.outputs(client, BASELINE_SESSION).await?;
-        Ok(Recording { events, lines, outputs, ends, cast: self.played(ends)?, stall_timeout })
+        let ends = events <= self.options.events;
+        let directory = self.options.directory.join(&session.id);
+        std::fs::create_dir(&directory)?;
+        for (role, trail) in &trails {
+            stand_in::write_script(&directory, role, &trail.messages)?;
+        }
+        Ok(Recording {
+            tested: tested.to_owned(),
+            events: events.min(self.options.events),
+            others: trails,
+            outputs: self.outputs(&session.id, tested).await?,
+            ends,
+            cast: self.deploy_cast(tested, &directory, ends).await?,
+            stall_timeout: STALL_TIMEOUT.max(silence * STALL_FACTOR),
+        })
     }
 
-    async fn outputs(&self, client: &Client, session: &str) -> Result<Outputs> {
-        let given = Reader::new(session, Some((&self.tested, 0))).rest(client).await?;
-        given.iter().map(|given| Ok((given.number, serde_json::from_str(given.data.get())?))).collect()
+    async fn outputs(&self, id: &str, role: &str) -> Result<Outputs> {
+        let request = v1::AppOutputsRequest { id: id.to_owned(), role: role.to_owned(), after: 0, follow: false };
+        let outputs: Vec<v1::AppOutput> = self.client.app_outputs(request).await?.try_collect().await?;
+        let value = |output: &v1::AppOutput| serde_json::from_slice(&output.payload.as_ref()?.data).ok();
+        Ok(outputs.iter().map(|output| (output.number, value(output).unwrap_or_default())).collect())
     }
 
-    /// The deployment in which every role except the tested one is replayed.
-    fn played(&self, ends: bool) -> Result<Prepared> {
-        let mut prepared = prepare_sized(&self.deployment.0, &self.deployment.1, &self.deployment.2)?;
-        let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();
-        let notes = self.folder.to_str().context("the path of the temporary directory is not UTF-8")?.to_owned();
-        let mut command = vec![program, "stand-in".to_owned(), "play".to_owned(), notes];
+    /// Deploys the app with stand-ins, and returns its name. The other members of the tested role's family keep their workers.
+    async fn deploy_cast(&self, tested: &str, directory: &Path, ends: bool) -> Result<String> {
+        let text = |path: &Path| path.to_str().map(str::to_owned).context("a path of the test is not UTF-8");
+        let mut command = vec![text(&std::env::current_exe()?)?, "stand-in".into(), "play".into(), text(directory)?];
         command.extend(ends.then(|| "--ends".to_owned()));
-        prepared.change_roles(|name, role| {
-            if name != self.tested {
-                *role = RoleSpec {
-                    mode: Mode::Stateless,
-                    command: command.clone(),
-                    environment: role.environment.clone(),
-                    agent: None,
-                    stall_timeout_ms: None,
-                    fresh_at_borders: false,
-                    process: ProcessSpec::default(),
-                };
-            }
-        });
-        prepared.allow_restarts(MIN_RESTART_BUDGET);
-        Ok(prepared)
+        let mut app = self.options.app().await?;
+        let mut roles = app.roles();
+        for (name, own) in app.json_lines_workers().into_iter().filter(|(name, _)| name != declared_name(tested)) {
+            let spec =
+                Spec { command: command.clone(), roles: own.roles, line_bytes: own.line_bytes, ..Spec::default() };
+            let count = roles[&name]["count"].clone();
+            let command = json!([COMMAND[0], COMMAND[1], serde_json::to_string(&spec)?]);
+            roles.insert(name, json!({"command": command, "count": count, "hosting": "process"}));
+        }
+        app.set("roles", &roles)?;
+        Ok(self.client.deploy(app.in_place()?).await?.app)
     }
 
     /// Replays the session without a crash, and returns the fields that differ anyway. Those differences are not caused by recovery.
-    pub(super) async fn repeat(&self, client: &Client, script: &Recording) -> Result<FieldPaths> {
-        let played = self.play(client, "again", script).await?;
+    pub(super) async fn repeat(&self, recording: &Recording) -> Result<FieldPaths> {
+        let played = self.play(recording, None).await?;
         let choice = played.differences.iter().find(|difference| difference.place.is_none());
         let why = match (choice, played.end) {
             (Some(difference), _) => difference.text.clone(),
@@ -185,91 +172,96 @@ impl Harness {
         bail!(
             "{} is not deterministic, even without a crash and with the same messages: {why}\n\
              hint: during the test, derive its choices from the messages that it receives, or from a fixed seed",
-            self.tested
+            recording.tested
         )
     }
 
-    /// Runs one session against the recording.
-    pub(super) async fn play(&self, client: &Client, session: &str, script: &Recording) -> Result<ReplayResult> {
-        let heard = |name: &str| recording::read(&recording::heard(&self.folder, session, name));
-        let differ = || -> Result<Vec<Difference>> {
-            let each = script.lines.iter().map(|(name, said)| Ok(differences(&self.tested, name, said, &heard(name)?)));
-            Ok(each.collect::<Result<Vec<_>>>()?.into_iter().flatten().collect())
+    /// Runs one session against the recording, and kills the tested worker after this many events.
+    pub(super) async fn play(&self, recording: &Recording, crash: Option<u64>) -> Result<ReplayResult> {
+        let Recording { tested, others, ends, .. } = recording;
+        let crashes = crash.map(|events| Point { role: tested.clone(), events });
+        drop(self.tracker.follow(&random_id(), crashes.into_iter().collect()));
+        // Another member of the family runs its real worker, and may resume in the middle of its recording.
+        let is_played = |role: &str| declared_name(role) != declared_name(tested);
+        let differ = |trails: &BTreeMap<String, Trail>| -> Vec<Difference> {
+            let pairs = others.iter().filter_map(|(role, before)| Some((role, before, trails.get(role)?)));
+            let pairs = pairs.filter(|(role, _, now)| is_played(role) || now.starts == 1);
+            pairs.flat_map(|(role, before, now)| differences(tested, role, &before.messages, &now.messages)).collect()
         };
-        let over = |_: &v1::Session, _: Duration| {
-            let mut played = true;
-            for (name, said) in &script.lines {
-                played &= heard(name)?.len() >= said.len();
-            }
+        let is_over = |progress: &Progress| {
+            let length = |role: &String| progress.trails.get(role).map_or(0, |trail| trail.messages.len());
+            let has_recovered = crash.is_none() || progress.trails.get(tested).is_some_and(|trail| trail.starts > 1);
+            let has_played =
+                others.iter().all(|(role, before)| !is_played(role) || length(role) >= before.messages.len());
             // Once the tested role takes a different branch, the recording no longer applies.
-            Ok((played && !script.ends) || differ()?.iter().any(|difference| difference.place.is_none()))
+            (!ends && has_recovered && has_played) || differ(&progress.trails).iter().any(|it| it.place.is_none())
         };
-        let watched = watch(client, &script.cast, session, Some(script.stall_timeout), over).await?;
-        let mut differences = differ()?;
-        if script.ends && matches!(watched.end, End::Completed) {
-            differences.extend(output_differences(&script.outputs, &self.outputs(client, session).await?));
+        let Watched { end, session, trails, .. } =
+            self.watch(&recording.cast, Some(recording.stall_timeout), is_over).await?;
+        let has_crashed = crash.is_some() && self.tracker.progress().crashes.is_empty();
+        let mut differences = differ(&trails);
+        if *ends && matches!(end, End::Completed) {
+            differences.extend(output_differences(&recording.outputs, &self.outputs(&session.id, tested).await?));
         }
-        Ok(ReplayResult { end: watched.end, differences, recoveries: watched.recoveries })
+        Ok(ReplayResult { end, differences, recoveries: session.recoveries.len() as u64, has_crashed })
     }
-}
 
-struct WatchResult {
-    end: End,
-    recoveries: u32,
-    /// The longest period without progress.
-    silence: Duration,
-}
-
-/// Starts a session and polls it until it ends, `over` returns `true`, or it makes no progress for `stall_timeout`.
-async fn watch(
-    client: &Client,
-    prepared: &Prepared,
-    session: &str,
-    stall_timeout: Option<Duration>,
-    over: impl Fn(&v1::Session, Duration) -> Result<bool>,
-) -> Result<WatchResult> {
-    prepared.start(client, session).await.context("the session did not start")?;
-    let (mut reached, mut since, mut silence) = (Vec::new(), Instant::now(), Duration::ZERO);
-    let mut reported = false;
-    loop {
-        let shown = client.get_session(session, false).await?;
-        let summary = shown.summary.clone().context("a session without a summary")?;
-        silence = silence.max(since.elapsed());
-        let watched = |end| WatchResult { end, recoveries: summary.recoveries, silence };
-        match SessionPhase::from_wire(summary.phase)? {
-            SessionPhase::Completed => return Ok(watched(End::Completed)),
-            SessionPhase::Paused | SessionPhase::Failed | SessionPhase::Cancelled => {
-                return Ok(watched(End::Stopped(stopped(&shown, &summary))));
+    /// Starts the tracker's session and polls it until it ends, `is_over` holds, or it makes no progress for `stall_timeout`.
+    async fn watch(
+        &self,
+        app: &str,
+        stall_timeout: Option<Duration>,
+        is_over: impl Fn(&Progress) -> bool,
+    ) -> Result<Watched> {
+        let id = self.tracker.progress().session.clone();
+        self.tracker.progress().records_messages = true;
+        let sizes = self.options.sizes.clone();
+        let request = v1::AppStartRequest { app: app.to_owned(), id: id.clone(), sizes, ..Default::default() };
+        self.client.start_app_session(request).await.context("the session did not start")?;
+        let mut reached = 0;
+        let mut since = Instant::now();
+        let mut silence = Duration::ZERO;
+        let mut has_reported = false;
+        let (end, session) = loop {
+            let session = self.client.get_app_session(&id).await?;
+            silence = silence.max(since.elapsed());
+            match session.status() {
+                AppStatus::Completed => break (End::Completed, session),
+                AppStatus::Delayed | AppStatus::Queued | AppStatus::Running | AppStatus::Waiting => {}
+                _ => break (End::Stopped(session.reason.clone()), session),
             }
-            SessionPhase::Starting | SessionPhase::Running | SessionPhase::Recovering => {}
-        }
-        let now: Vec<_> = shown.roles.iter().map(|role| role.now.as_ref().map(|now| now.position)).collect();
-        if now != reached {
-            (reached, since) = (now, Instant::now());
-        } else if over(&shown, since.elapsed())? {
-            return Ok(watched(End::Enough));
-        }
-        if stall_timeout.is_some_and(|stall_timeout| since.elapsed() > stall_timeout) {
-            return Ok(watched(End::Silent(waiting(&shown))));
-        }
-        // The first run has no time limit, because a worker may compute for long.
-        if stall_timeout.is_none() && since.elapsed() > STALL_TIMEOUT && !std::mem::replace(&mut reported, true) {
-            say(&format!("still waiting for the run without crashes; {}", waiting(&shown)));
-        }
-        sleep(POLL_INTERVAL).await;
+            let events: u64 = self.tracker.progress().trails.values().map(|trail| trail.events).sum();
+            if std::mem::replace(&mut reached, events) != events {
+                since = Instant::now();
+            } else if is_over(&self.tracker.progress()) {
+                break (End::Enough, session);
+            }
+            if let Some(timeout) = stall_timeout.filter(|timeout| since.elapsed() > *timeout) {
+                break (End::Silent(format!("no progress for {} s", timeout.as_secs())), session);
+            }
+            // The first run has no time limit, because a worker may compute for long.
+            if stall_timeout.is_none() && since.elapsed() > SIGNAL_TIMEOUT {
+                self.refuse_external_turn(&id).await?;
+                if since.elapsed() > STALL_TIMEOUT && !std::mem::replace(&mut has_reported, true) {
+                    say("still waiting for the run without crashes");
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        };
+        let trails = self.tracker.progress().trails.clone();
+        let terminate = v1::AppControlRequest { id, action: AppAction::Terminate.into(), ..Default::default() };
+        // A session that has finished refuses.
+        drop(self.client.control_app_session(terminate).await);
+        Ok(Watched { end, session, trails, silence })
     }
-}
 
-fn stopped(session: &v1::Session, summary: &v1::SessionSummary) -> String {
-    let trouble = session.roles.iter().find(|role| !role.trouble.is_empty());
-    match trouble {
-        Some(role) => format!("{} ({}: {})", summary.reason, role.name, role.trouble),
-        None => summary.reason.clone(),
+    async fn refuse_external_turn(&self, id: &str) -> Result<()> {
+        match self.client.allowed_app_messages(id).await?.first() {
+            Some(v1::AppAllowedMessage { role, .. }) => bail!(
+                "the session waits for a signal from the external role `{role}`, and `rekindle test` sends none\n\
+                 hint: test a copy of the deployment file in which `{role}` has a worker that sends fixed answers"
+            ),
+            None => Ok(()),
+        }
     }
-}
-
-fn waiting(session: &v1::Session) -> String {
-    let waiting = session.roles.iter().filter(|role| !role.waiting.is_empty());
-    let waiting: Vec<_> = waiting.map(|role| format!("{} {}", role.name, role.waiting)).collect();
-    format!("no progress: {}", waiting.join("; "))
 }

@@ -53,8 +53,8 @@ impl Drop for Bar {
 }
 
 /// Shows the progress until the future is dropped.
-pub(crate) async fn show(client: &Client, id: &str) -> Infallible {
-    let (_bar, mut shown, redraws) = (Bar, String::new(), has_status_line());
+pub(crate) async fn show(client: &Client, id: &str, is_plain: bool) -> Infallible {
+    let (_bar, mut shown, redraws) = (Bar, String::new(), has_status_line() && !is_plain);
     loop {
         sleep(if redraws { REDRAW_INTERVAL } else { LINE_INTERVAL }).await;
         if let Some(text) = Progress::of(client, id).await.map(|progress| progress.text()).filter(|text| *text != shown)

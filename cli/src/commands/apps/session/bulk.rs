@@ -22,7 +22,7 @@ use super::deletion::{self, Left};
 use super::{export, list, rewind};
 use crate::args::apps::{AppSession, Bulk, SessionFilter, Stop};
 use crate::args::repair::ResolveArgs;
-use crate::args::{Global, ResumeFrom, Session};
+use crate::args::{Global, Session};
 use crate::commands::apps::{text, versions};
 use crate::commands::{Interrupts, block_on, client};
 
@@ -40,8 +40,6 @@ struct Scope<'a> {
     /// Completes "sessions were …".
     done: &'a str,
     statuses: &'a [AppStatus],
-    /// Whether the sessions of deployment files are included.
-    deployments: bool,
     /// Whether sessions on their app's latest revision are left out.
     only_outdated: bool,
     /// Set for a deletion: whether it includes the finished descendants.
@@ -51,21 +49,16 @@ struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    fn of_apps(done: &'a str, statuses: &'a [AppStatus]) -> Self {
-        Scope { done, statuses, deployments: false, only_outdated: false, descendants: None, orphan: None }
+    fn new(done: &'a str, statuses: &'a [AppStatus]) -> Self {
+        Scope { done, statuses, only_outdated: false, descendants: None, orphan: None }
     }
 }
 
 #[derive(Serialize)]
 struct Selected {
     session: String,
-    /// Absent for the session of a deployment file.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    app: Option<String>,
+    app: String,
     status: &'static str,
-    /// Set only for the session of a deployment file.
-    #[serde(skip)]
-    generation: u64,
 }
 
 #[derive(Default, Serialize)]
@@ -126,9 +119,6 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
             request.reason = why.text();
             (bulk, AppAction::Delete, "deleted", &FINISHED)
         }
-        Session::Resume { session: None, from: ResumeFrom::Stable, .. } => {
-            return Some(Err(exit::usage("--from stable needs the id of one session")));
-        }
         Session::Resume { session: None, bulk, rollback, accept_changes, answers, why, .. } => {
             request.reason = why.text();
             (request.keep, request.ask_again) = (answers.keep.clone(), answers.ask_again.clone());
@@ -147,7 +137,7 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
         }
         Session::App(AppSession::Export { session: None, bulk, to }) => {
             let statuses = [UNFINISHED, FINISHED].concat();
-            let scope = Scope::of_apps("exported", &statuses);
+            let scope = Scope::new("exported", &statuses);
             return Some(run(bulk, &scope, global, output, &async |client, target| {
                 export::write(client, &target.session, to).await.and(Ok(v1::AppControlReply::default()))
             }));
@@ -157,7 +147,7 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
                 Ok(request) => request,
                 Err(error) => return Some(Err(error)),
             };
-            let scope = Scope::of_apps("rewound", &UNFINISHED);
+            let scope = Scope::new("rewound", &UNFINISHED);
             return Some(run(bulk, &scope, global, output, &async |client, target| {
                 let request = v1::AppRewindRequest { id: target.session.clone(), ..request.clone() };
                 let v1::AppRewindReply { unchecked, warning, .. } = client.rewind_app_session(request).await?;
@@ -183,37 +173,16 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
         _ => return None,
     };
     request.set_action(action);
-    let deployments = !matches!(action, AppAction::Terminate | AppAction::Upgrade | AppAction::ResumeRepair)
-        && !request.rollback
-        && !request.accept_changes;
     let descendants = if let Session::Delete { descendants, .. } = command { Some(*descendants) } else { None };
-    let scope =
-        Scope { done, statuses, deployments, only_outdated: action == AppAction::Upgrade, descendants, orphan: None };
+    let scope = Scope { done, statuses, only_outdated: action == AppAction::Upgrade, descendants, orphan: None };
     Some(run(bulk, &scope, global, output, &async |client, target| {
-        let (session, generation) = (target.session.clone(), target.generation);
-        match (action, &target.app) {
-            (AppAction::Cancel, None) => {
-                client.cancel_session(v1::CancelSessionRequest { session, generation, ..Default::default() }).await?;
-            }
-            (AppAction::Delete, None) => {
-                client.delete_session(v1::DeleteSessionRequest { session, generation, ..Default::default() }).await?;
-            }
-            (AppAction::Resume, None) => {
-                client.resume_session(v1::ResumeSessionRequest { session, generation, ..Default::default() }).await?;
-            }
-            _ => {
-                return Ok(client
-                    .control_app_session(v1::AppControlRequest { id: session, ..request.clone() })
-                    .await?);
-            }
-        }
-        Ok(v1::AppControlReply::default())
+        Ok(client.control_app_session(v1::AppControlRequest { id: target.session.clone(), ..request.clone() }).await?)
     }))
 }
 
 fn resolve(args: &ResolveArgs, global: &Global, output: &Output) -> Result<ExitCode> {
     let (statuses, step) = ([UNFINISHED, FINISHED].concat(), args.step().unwrap_or_default());
-    let scope = Scope { orphan: Some(step), ..Scope::of_apps("resolved", &statuses) };
+    let scope = Scope { orphan: Some(step), ..Scope::new("resolved", &statuses) };
     let mut bulk = args.bulk.clone();
     bulk.filter.orphaned = true;
     run(&bulk, &scope, global, output, &async |client, target| {
@@ -260,7 +229,7 @@ fn run(
             Report { outcome: scope.done, dry_run: bulk.dry_run, matched: selected.len(), left, ..Report::default() };
         if scope.only_outdated {
             let is_named = |app: &str| bulk.filter.app.as_deref().is_none_or(|name| name == app);
-            let is_wanted = |app: &str| is_named(app) || selected.iter().any(|it| it.app.as_deref() == Some(app));
+            let is_wanted = |app: &str| is_named(app) || selected.iter().any(|it| it.app == app);
             report.services = versions::releases(&client, is_wanted).await?;
         }
         if bulk.dry_run {
@@ -287,7 +256,7 @@ fn run(
     })
 }
 
-/// Oldest first within each kind of session.
+/// Oldest first.
 async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> Result<(Vec<Selected>, Option<Left>)> {
     // An unset shell variable must not select every session.
     if [&filter.app, &filter.search].iter().any(|text| text.as_deref() == Some("")) {
@@ -306,16 +275,6 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
     // A deletion by age must spare a result that has only just become available.
     let ended_until = filter.until.filter(|_| scope.descendants.is_some()).into_iter().chain(filter.ended_until).min();
     let matches = list::matches(client, &SessionFilter { ended_until, ..filter.clone() }, &status, listed).await?;
-    // A deployment file's session has phases that no app session has, such as `recovering`.
-    let counts_as = |phase: &str| {
-        let mut known = UNFINISHED.into_iter().chain(FINISHED);
-        known.find(|status| status_name(*status) == phase).unwrap_or(AppStatus::Running)
-    };
-    let rows =
-        matches.deployments.into_iter().filter(|row| scope.deployments && status.contains(&counts_as(row.phase)));
-    let mut selected: Vec<_> = rows
-        .map(|row| Selected { session: row.session, app: None, status: row.phase, generation: row.generation })
-        .collect();
     let apps = if scope.only_outdated { client.list_apps().await? } else { Vec::new() };
     let latest: BTreeMap<&str, u64> =
         apps.iter().filter_map(|app| Some((&*app.name, app.revisions.last()?.number))).collect();
@@ -324,8 +283,7 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
     if let Some(name) = orphan {
         sessions = with_orphan(client, sessions, name).await?;
     }
-    selected.truncate(limit as usize);
-    sessions.truncate(limit as usize - selected.len());
+    sessions.truncate(limit as usize);
     let mut left = None;
     if let Some(includes_descendants) = scope.descendants {
         let (mut found, descendants) = Left::of(client, &sessions, |it| {
@@ -344,12 +302,8 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
         }
         left = Some(found);
     }
-    selected.extend(sessions.into_iter().rev().map(|it| Selected {
-        status: status_name(it.status()),
-        session: it.id,
-        app: Some(it.app),
-        generation: 0,
-    }));
+    let select = |it: v1::AppSession| Selected { status: status_name(it.status()), session: it.id, app: it.app };
+    let selected = sessions.into_iter().rev().map(select).collect();
     Ok((selected, left))
 }
 
@@ -399,8 +353,7 @@ impl<'a> Report<'a> {
             return format!("no matching session can be {done}");
         }
         if self.dry_run {
-            let row =
-                |it: &&Selected| vec![it.session.clone(), it.app.clone().unwrap_or_default(), it.status.to_owned()];
+            let row = |it: &&Selected| vec![it.session.clone(), it.app.clone(), it.status.to_owned()];
             let table = tabulate(&["SESSION", "APP", "STATUS"], self.sessions.iter().map(row));
             return format!("{}\n{changed} would be {done}", table.trim_end());
         }

@@ -19,7 +19,7 @@ pub(super) async fn write(client: &Client, id: &str, directory: &Path) -> Result
 }
 
 /// An id may be any text, so one that is not a plain name gets a hash that keeps it distinct.
-fn file_name(id: &str) -> String {
+pub(crate) fn file_name(id: &str) -> String {
     let plain = |char: char| if char.is_ascii_alphanumeric() || char == '-' { char } else { '_' };
     let mut stem: String = id.chars().take(MAX_STEM_CHARS).map(plain).collect();
     if stem != id {

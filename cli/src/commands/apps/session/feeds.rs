@@ -1,4 +1,4 @@
-//! `session output`, `logs` and `stream` for app sessions.
+//! `session output`, `logs` and `stream`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -80,6 +80,10 @@ pub(crate) async fn logs(client: &Client, session: &v1::AppSession, args: &Sessi
     let mut stored: VecDeque<v1::AppLogLine> = client.app_logs(request(0, false)).await?.try_collect().await?;
     let last = stored.back().map_or(0, |line| line.number);
     stored.retain(is_wanted);
+    if args.previous {
+        let restart = |role: &String| session.recoveries.iter().rfind(|recovery| recovery.restarted.contains(role));
+        stored.retain(|line| restart(&line.role).is_some_and(|recovery| line.time_ms <= recovery.time_ms));
+    }
     let tail = args.tail.and_then(|tail| usize::try_from(tail).ok()).unwrap_or(usize::MAX);
     stored.iter().skip(stored.len().saturating_sub(tail)).try_for_each(print)?;
     if args.follow {

@@ -1,4 +1,6 @@
-//! `rekindle recovery …` for app sessions.
+//! `rekindle recovery …`
+
+use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use rekindle_console::apps::rollbacks;
@@ -6,12 +8,23 @@ use rekindle_console::terminal::output::{Output, shown};
 use rekindle_proto::v1;
 use serde_json::{Value, json};
 
-use crate::args::Global;
+use crate::args::{Global, Recovery};
 use crate::commands::apps::text;
-use crate::commands::{block_on, client};
+use crate::commands::{block_on, changes, client};
+
+pub(crate) fn run(recovery: &Recovery, global: &Global, output: &Output) -> Result<ExitCode> {
+    match recovery {
+        Recovery::Watch(many) => return changes::watch(many, changes::is_recovery, global, output),
+        Recovery::List { session } => show(session, None, global, output)?,
+        Recovery::Show { session, number } | Recovery::Explain { session, number } => {
+            show(session, Some(*number), global, output)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
 
 /// Prints all recoveries of a session, or the one with this number. Numbers count from 1 within those that the session keeps.
-pub(crate) fn show(id: &str, number: Option<u32>, global: &Global, output: &Output) -> Result<()> {
+fn show(id: &str, number: Option<u32>, global: &Global, output: &Output) -> Result<()> {
     let session = block_on(async { Ok(client(global)?.get_app_session(id).await?) })?;
     let numbered: Vec<(u32, &v1::AppRecovery)> = (1..).zip(&session.recoveries).collect();
     let Some(number) = number else {

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use rekindle_local::shared::{Address, SharedDirectory};
 use rekindle_local::{LocalSite, SiteConfig, secret};
 use rekindle_web::{Access, Site};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::copies;
 use crate::args::Global;
@@ -44,7 +44,7 @@ pub(super) fn run(directory: &SharedDirectory, global: &Global) -> Result<ExitCo
             defers_keeper: true,
             ..SiteConfig::new(directory.data(), &global.log)
         };
-        let site = LocalSite::start(config, mpsc::unbounded_channel().0).await?;
+        let site = LocalSite::start(config).await?;
         let outcome = tokio::select! {
             Ok(outcome) = unused => outcome,
             error = site.refusal() => Err(error),
@@ -59,7 +59,7 @@ pub(super) fn run(directory: &SharedDirectory, global: &Global) -> Result<ExitCo
 
 async fn serve(directory: &SharedDirectory, site: &LocalSite, web: TcpListener) -> Result<Infallible> {
     let key = secret::read_or_create(&directory.data().join("web-key"))?;
-    let pages = Site::new(&web, site.client()?, Access::OwnUser, None)?.with_key(key);
+    let pages = Site::new(&web, site.client()?, Access::OwnUser)?.with_key(key);
     let address = Address {
         directory: directory.root().to_owned(),
         endpoints: site.endpoints().to_vec(),

@@ -8,9 +8,10 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use rekindle_console::terminal::output::shown;
-use rekindle_console::watch::Done;
 use rekindle_protocol::image::Image;
 use serde::Deserialize;
+
+use crate::commands::apps::run::outputs::Done;
 
 const MAX_RUN_BYTES: u64 = 64 << 20;
 /// One day, so that sums over many events do not overflow.
@@ -40,8 +41,8 @@ fn event_us(text: &str, image: &Image) -> Result<Vec<u64>> {
         let Some(Done { events, after_ms }) = done.get(role) else {
             bail!(
                 "the run does not record when role `{role}` finished\n\
-                 hint: use the complete output of `rekindle run -o json` or `rekindle session watch -o json` for a \
-                 session that completed"
+                 hint: use the complete output of `rekindle run -o json` for a deployment file whose \
+                 session completed"
             );
         };
         let took_us = after_ms.saturating_mul(1_000);

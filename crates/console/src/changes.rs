@@ -1,13 +1,22 @@
-//! An app session's event in a watch of many sessions. It has the keys of a deployment file's event of the same name.
+//! The lines of a watch of many sessions.
 
 use rekindle_proto::v1::{self, AppEventKind};
 use serde_json::{Value, json};
 
-use super::text::seconds;
 use crate::apps::views::status_name;
 use crate::terminal::output::{Output, Tone, shown};
 
-pub(super) fn json(change: &v1::Change, event: &v1::AppEvent) -> Value {
+/// Formats one event with its revision and session. `None` if it is not of a kind that this release knows.
+pub fn line(change: &v1::Change, output: &Output) -> Option<String> {
+    let event = change.app_event.as_ref()?;
+    if !output.is_text() {
+        return Some(json(change, event).to_string());
+    }
+    let revision = output.paint(Tone::Dim, change.revision);
+    Some(format!("{revision}  {} {}", output.paint(Tone::Strong, shown(&change.session)), text(event, output)?))
+}
+
+fn json(change: &v1::Change, event: &v1::AppEvent) -> Value {
     let v1::AppEvent { app, generation, at_ms, agent, role, reason, .. } = event;
     let mut line = match event.kind() {
         AppEventKind::Started => json!({"event": "started"}),
@@ -31,7 +40,7 @@ pub(super) fn json(change: &v1::Change, event: &v1::AppEvent) -> Value {
 }
 
 /// `None` for an event of a newer release.
-pub(super) fn text(event: &v1::AppEvent, output: &Output) -> Option<String> {
+fn text(event: &v1::AppEvent, output: &Output) -> Option<String> {
     let reason = if event.reason.is_empty() { String::new() } else { format!(": {}", shown(&event.reason)) };
     let body = match event.kind() {
         AppEventKind::Started => format!("starting {}", shown(&event.app)),
@@ -46,5 +55,6 @@ pub(super) fn text(event: &v1::AppEvent, output: &Output) -> Option<String> {
         }
         AppEventKind::Unspecified => return None,
     };
-    Some(format!("{}  {body}", output.paint(Tone::Dim, seconds(event.at_ms))))
+    let seconds = format!("{:>4}.{:03} s", event.at_ms / 1000, event.at_ms % 1000);
+    Some(format!("{}  {body}", output.paint(Tone::Dim, seconds)))
 }
