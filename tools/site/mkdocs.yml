@@ -130,7 +130,7 @@ nav:
       - reference/failures.md
       - reference/limits.md
       - repository/CHANGELOG.md
-  - Appendix:
+  - Other languages:
       - deployment-files/guide.md
       - deployment-files/python-workers.md
       - File format: reference/deployment.md
@@ -149,6 +149,6 @@ extra:
     guides/roles: Several roles
     guides/running: Running apps
     guides/operating: Operations
-    deployment-files: Appendix
+    deployment-files: Other languages
     reference: Reference
     internals: Internals

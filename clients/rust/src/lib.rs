@@ -1,4 +1,4 @@
-//! A library for the workers of deployment files. That engine is frozen, and gets only fixes; apps use `rekindle-sdk`.
+//! A library for the workers of deployment files. The full SDK is `rekindle-sdk`.
 //!
 //! A worker implements one role of a session. The agent starts it and exchanges JSON lines with it over standard input
 //! and output, as defined in `docs/reference/worker-api.md`. This crate is a thin layer over that API: it has no

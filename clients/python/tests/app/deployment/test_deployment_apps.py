@@ -49,7 +49,7 @@ def test_a_pool_has_a_dead_letter_and_resumes_from_checkpoints(job):
     run = rekindle(job, score('checkpoint_every = "1ms"'), "run", "--env", "ITEMS=40", "--size", "worker=3")
     assert run.returncode == 0, run.stderr
     items = [item for item in range(40) if item != 4]
-    assert json.loads(re.search(r"writer: output: (.*)", run.stderr)[1]) == [items, [[4, 3]]]
+    assert json.loads(re.search(r"writer: (.*)", run.stdout)[1]) == [items, [[4, 3]]]
     assert sorted(map(int, (job / "effects").read_text().split())) == items
     assert "the worker of role `writer` was killed by signal 9" in run.stderr
     assert "poison" in run.stderr
@@ -94,7 +94,7 @@ def test_a_role_in_mode_checkpoint_resumes_at_its_checkpoint(job):
     text = score('engine = "app"').replace('mode = "replay"', 'mode = "checkpoint"')
     run = rekindle(job, text, "run", "--env", "ITEMS=40")
     assert run.returncode == 0, run.stderr
-    assert json.loads(re.search(r"writer: output: (.*)", run.stderr)[1])[0] == [n for n in range(40) if n != 4]
+    assert json.loads(re.search(r"writer: (.*)", run.stdout)[1])[0] == [n for n in range(40) if n != 4]
     assert "it is not deterministic" in run.stderr and "unaffected: reader, worker" in run.stderr
 
 
@@ -109,7 +109,7 @@ def test_stateless_roles_file_checkpoints_stalls_limits_and_secrets(job):
     run = rekindle(job, text, "run")
     assert run.returncode == 0, run.stderr
     assert "(`stall_timeout`)" in run.stderr and "stateless at 2: asker!second" in run.stderr
-    assert json.loads(re.search(r"asker: output: (.*)", run.stderr)[1]) == [[1, 2], 77]
+    assert json.loads(re.search(r"asker: (.*)", run.stdout)[1]) == [[1, 2], 77]
     assert "secret ***" in run.stderr and "sk-0123456789" not in run.stderr
 
 

@@ -177,15 +177,45 @@ def test_roles_run_on_the_agents_that_they_name(job: Job, tmp_path: Path) -> Non
     assert sorted(job.effects()) == ["bank east", "shop west"]
 
 
-def test_a_large_checkpoint_file_goes_to_the_blob_store(cluster: Cluster, job: Job) -> None:
-    save = """head -c 5000000 /dev/zero > $EFFECTS.state; echo '{"type":"checkpoint","path":"'$EFFECTS'.state"}'"""
+@pytest.mark.parametrize("size", [5_000_000, pytest.param(300_000_000, marks=pytest.mark.slow)])
+def test_a_large_checkpoint_file_goes_to_the_blob_store(cluster: Cluster, job: Job, size: int) -> None:
+    save = f"""truncate -s {size} $EFFECTS.state; echo '{{"type":"checkpoint","path":"'$EFFECTS'.state"}}'"""
     bank = f"""case $start in
         *checkpoint_path*) path=${{start##*checkpoint_path\\":\\"}}; wc -c < ${{path%%\\"*}} > $EFFECTS;;
         *) {save}; read stored; exit 1;;
         esac; {RECEIVE}; read message"""
-    job.write(bank, 'mode = "checkpoint"', shop=SEND)
-    cluster.cli("session", "start", job.file, "--wait")
-    assert job.effects() == ["5000000"]
+    job.write(bank, 'mode = "checkpoint"', "max_restarts = 0", shop=SEND, shop_keys='mode = "replay"')
+    # The session pauses and leaves the agent, so the next worker's file comes from the store.
+    cluster.cli("session", "start", job.file, "--session", f"large-{size}")
+    with cluster.client() as client:
+        session = client.session(f"large-{size}")
+        until(lambda: session.status().status == "paused")
+        session.resume()
+        session.result()
+    assert job.effects() == [str(size)]
+
+
+def test_an_answer_counts_again_only_for_the_same_question(cluster: Cluster, job: Job) -> None:
+    text = job.write("external", top='env.AGAIN = "1 4 3"').read_text()
+    job.file.write_text(text.replace(json.dumps([sys.executable, "orders.py", "external"]), '["rekindle", "external"]'))
+    cluster.cli("session", "start", job.file, "--session", "asked")
+    with cluster.client() as client:
+        session = client.session("asked")
+        for order in "12343":
+            until(lambda order=order: [question.payload for question in session.status().questions] == [order])
+            session.signal("bank", "paid")
+        session.result()
+
+
+def test_a_gather_is_in_the_order_of_the_members(job: Job) -> None:
+    shop = f"for it in 1 2; do {RECEIVE}; read message; echo $message >> $EFFECTS; done"
+    send = SEND.replace("bank", "shop")
+    bank = f"if [ $REKINDLE_INDEX = 2 ]; then {send}; touch sent; else until [ -e sent ]; do :; done; {send}; fi"
+    job.write(bank, "count = 2", shop=shop)
+    protocol = "global protocol Orders(role shop, role bank[N]) { stop() from bank[*] to shop; }"
+    (job.directory / "reordered.scr").write_text(protocol)
+    job.run()
+    assert [json.loads(line)["from"] for line in job.effects()] == ["bank[1]", "bank[2]"]
 
 
 @pytest.mark.slow
