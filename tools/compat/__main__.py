@@ -18,10 +18,19 @@ from pathlib import Path
 from tools.cluster import ClusterError
 
 from . import record
-from .stored import app_log, data_directories, embedded_directories, encrypted_directories, refund_directories, shared_stores
+from .stored import (
+    app_log,
+    data_directories,
+    deployment_directories,
+    embedded_directories,
+    encrypted_directories,
+    refund_directories,
+    shared_stores,
+)
 
 _STORED = {
     "data": data_directories,
+    "deployments": deployment_directories,
     "embedded": embedded_directories,
     "encrypted": encrypted_directories,
     "refunds": refund_directories,
@@ -61,6 +70,7 @@ def main() -> int:
     recording.add_argument("only", nargs="*", help="record only these surfaces")
     writers = {
         "write-data": "have a release write the data directories that `check` opens",
+        "write-deployments": "have release 0.8.0 write the unfinished deployment sessions that `check` imports",
         "write-embedded": "have a release write the project directory with an embedded cluster that `check` opens",
         "write-encrypted": "have a release write the encrypted data directories that `check` opens",
         "write-refunds": "have a release host each earlier SDK, and write the unpaid refunds that `check` opens",

@@ -17,7 +17,7 @@ from tempfile import NamedTemporaryFile
 from tools.cluster import until
 
 from ..scratch import LONG_LEASE, LOWEST_SERVED_LEVEL, WORKLOAD, Scratch, deployment, scratch
-from . import app_sessions, ledger_sessions, node_files, stop_sessions, workflow_sessions
+from . import app_sessions, ledger_sessions, node_files, sessions, stop_sessions, workflow_sessions
 
 DIRECTORY = Path(__file__).parents[1] / "data"
 # It has no steps, outputs, borders or feature levels.
@@ -26,7 +26,7 @@ _WITHOUT_APPS = {FIRST_RELEASE, "ad7c4eb"}
 _WITHOUT_WORKFLOWS = {*_WITHOUT_APPS, "9339f13e"}
 _WITHOUT_LEDGERS = {*_WITHOUT_WORKFLOWS, "be91d4be"}
 # A node's data names its address, so this one is fixed, and checks on one machine take turns.
-_ENDPOINT = "127.85.0.1:17101"
+ENDPOINT = "127.85.0.1:17101"
 # For role A to reach its next checkpoint and finish the step after it. `check` fails on an archive for which this was too short.
 _SETTLE_S = 2
 _LOCK_INTERVAL_S = 0.1
@@ -96,7 +96,12 @@ def pack(cluster: Scratch, names: list[str], file: Path) -> None:
 def unpack(cluster: Scratch, commit: str, archives: Path) -> None:
     """Prepares the cluster, and gives it the files of a release's archive in this directory."""
     prepare(cluster, commit)
-    with tarfile.open(archives / f"{commit}.tar.xz") as archive:
+    extract(cluster, archives / f"{commit}.tar.xz")
+
+
+def extract(cluster: Scratch, file: Path) -> None:
+    """Gives the cluster the files of an archive."""
+    with tarfile.open(file) as archive:
         archive.extractall(cluster.directory)
 
 
@@ -112,22 +117,9 @@ def check(commit: str, binary: Path, *, encrypts: bool = False) -> list[str]:
         # The long lease protects the count of app steps. Older data may have to wait until the killed agent's lease expires.
         cluster.add_node("--web", web, *([] if commit in _WITHOUT_APPS else [LONG_LEASE]))
         cluster.add_agent("west", *([] if commit in _WITHOUT_WORKFLOWS else [workflow_sessions.blob_store(cluster)]))
-        cluster.query("session", "watch", "running")
-
-        sessions = cluster.query("session", "list")[0]["sessions"]
-        phases = {entry["session"]: entry["phase"] for entry in sessions if "app" not in entry}
-        result = json.loads((cluster.directory / "result-running.json").read_text())
         (level,) = cluster.query("cluster", "level")
-        stored_level = int((cluster.directory / "level").read_text())
-        expectations = {
-            "both sessions are completed": phases == {"done": "completed", "running": "completed"},
-            "the running session continues from its checkpoint": result["base"] > 0 and result["first"] == 1,
-            "numbers are unchanged": not (cluster.directory / "altered-numbers").exists(),
-            "only a level that is not served is raised at once": level["level"] == max(stored_level, LOWEST_SERVED_LEVEL),
-        }
-        if commit != FIRST_RELEASE:
-            expectations["the step is not repeated"] = result["charged_by"] == 1
-            expectations["the outputs are kept"] = len(cluster.query("session", "output", "running")) == 3
+        served_level = max(int((cluster.directory / "level").read_text()), LOWEST_SERVED_LEVEL)
+        expectations = {"only a level that is not served is raised at once": level["level"] == served_level}
         if commit not in _WITHOUT_APPS:
             expectations |= app_sessions.complete(cluster)
         if commit not in _WITHOUT_WORKFLOWS:
@@ -139,7 +131,30 @@ def check(commit: str, binary: Path, *, encrypts: bool = False) -> list[str]:
             expectations |= ledger_sessions.judge(cluster, ledger_sessions.python(commit))
         if stop_sessions.are_stored_by(commit):
             expectations |= stop_sessions.complete(cluster)
+        expectations |= _complete_deployment(cluster, commit)
         return [f"expected: {text}" for text, holds in expectations.items() if not holds]
+
+
+def _complete_deployment(cluster: Scratch, commit: str) -> dict[str, bool]:
+    """Finishes the session `running`. If a release up to 0.8.0 has started it, that takes an import."""
+    if sessions.show(cluster, "running")["status"] == "paused":
+        cluster.raise_level()
+        (cluster.directory / "loop").mkdir()
+        cluster.write("loop/loop.scr", (WORKLOAD / "loop.scr").read_text())
+        file = cluster.write("loop/loop.toml", deployment(protocol=Path("loop.scr")))
+        cluster.query("session", "start", file, "--session=running")
+    cluster.query("session", "watch", "running")
+    statuses = {sessions.show(cluster, session)["status"] for session in ("done", "running")}
+    result = json.loads((cluster.directory / "result-running.json").read_text())
+    expectations = {
+        "both sessions are completed": statuses == {"completed"},
+        "the running session continues from its checkpoint": result["base"] > 0 and result["first"] == 1,
+        "numbers are unchanged": not (cluster.directory / "altered-numbers").exists(),
+    }
+    if commit != FIRST_RELEASE:
+        expectations["the step is not repeated"] = result["charged_by"] == 1
+        expectations["the outputs are kept"] = len(sessions.outputs(cluster, "running")) == 3
+    return expectations
 
 
 def reserve_endpoint() -> socket.socket:
@@ -147,7 +162,7 @@ def reserve_endpoint() -> socket.socket:
     lock = socket.socket(socket.AF_UNIX)
     while True:
         try:
-            lock.bind(f"\0rekindle-compat-{_ENDPOINT}")
+            lock.bind(f"\0rekindle-compat-{ENDPOINT}")
             return lock
         except OSError as error:
             if error.errno != errno.EADDRINUSE:
@@ -170,7 +185,7 @@ def _start_with_archived_sessions(cluster: Scratch, web: str) -> list[subprocess
 
 def prepare(cluster: Scratch, commit: str) -> None:
     """Gives the cluster the fixed address, and the Python environment of the apps."""
-    cluster.endpoints = [_ENDPOINT]
+    cluster.endpoints = [ENDPOINT]
     app_sessions.prepare(cluster)
     workflow_sessions.prepare(cluster)
     if commit == FIRST_RELEASE:

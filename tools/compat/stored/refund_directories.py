@@ -29,7 +29,7 @@ def write(commit: str, binary: Path) -> None:
         sessions.copy_workload(cluster, "front-desk")
         source = (cluster.directory / "front-desk/returns.py").read_text()
         for release in _SDKS:
-            cluster.environment["PYTHONPATH"] = str(_extract_sdk(cluster, release))
+            cluster.environment["PYTHONPATH"] = str(extract_sdk(cluster, release))
             cluster.add_node(LONG_LEASE, "--offload-after=1s")
             cluster.add_agent("west", workflow_sessions.blob_store(cluster))
             for order, (owner, edition) in _ORDERS.items():
@@ -52,7 +52,8 @@ def check(commit: str, binary: Path) -> list[str]:
         return [wrong for order in _ORDERS if (wrong := _judge(cluster, order))]
 
 
-def _extract_sdk(cluster: Scratch, release: str) -> Path:
+def extract_sdk(cluster: Scratch, release: str) -> Path:
+    """Takes the Python packages of a release from git, and returns their directory."""
     command = ["git", "archive", f"{release}:clients/python"]
     files = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, check=True).stdout
     with tarfile.open(fileobj=io.BytesIO(files)) as archive:

@@ -5,7 +5,14 @@ import pytest
 
 from tools.cluster import binary
 from tools.compat import record
-from tools.compat.stored import data_directories, embedded_directories, encrypted_directories, refund_directories, shared_stores
+from tools.compat.stored import (
+    data_directories,
+    deployment_directories,
+    embedded_directories,
+    encrypted_directories,
+    refund_directories,
+    shared_stores,
+)
 
 BINARY = binary()
 
@@ -22,6 +29,13 @@ def test_the_recorded_facts_hold(surface):
 @pytest.mark.parametrize("release", data_directories.releases())
 def test_the_stored_sessions_of_a_release_finish(release, encrypts):
     breaks = data_directories.check(release, BINARY, encrypts=encrypts)
+    assert not breaks, "\n".join(breaks)
+
+
+@pytest.mark.parametrize("scenario", deployment_directories.SCENARIOS)
+@pytest.mark.parametrize("release", deployment_directories.releases())
+def test_the_deployment_sessions_of_a_release_finish_after_their_import(release, scenario):
+    breaks = deployment_directories.check_scenario(release, BINARY, scenario)
     assert not breaks, "\n".join(breaks)
 
 
