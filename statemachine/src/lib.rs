@@ -30,16 +30,14 @@ pub mod shared;
 pub use cluster::{access, features, tokens, traits};
 pub use deployment::command::waiting;
 pub use deployment::rules::start::check_spec;
-pub use deployment::views::Refusal;
 pub use deployment::{effect, events, protocols, recovery, saved, session, spec};
 pub use machine::queries::Outstanding;
-pub use machine::silent_agents::SilentAgents;
 pub use machine::view::View;
 pub use machine::{Applied, StateMachine};
 
 pub mod agents {
     pub use crate::cluster::agents::{Agent, check_agent, check_label};
-    pub use crate::deployment::views::{AckKind, AwaitedAck, DiskProgress, RoleProgress};
+    pub use crate::deployment::views::{AckKind, AwaitedAck};
 }
 
 pub mod import {

@@ -11,7 +11,6 @@ mod cluster_restore;
 pub(crate) mod deployment;
 mod leases;
 pub(crate) mod queries;
-pub(crate) mod silent_agents;
 pub(crate) mod state;
 pub(crate) mod view;
 

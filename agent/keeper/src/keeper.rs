@@ -42,8 +42,6 @@ use crate::worker::{self, Start};
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between checks whether killed processes are gone.
 const KILL_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// The interval between checks whether processes that were asked to exit have done so.
-const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often exited orphans are reaped.
 const REAP_INTERVAL: Duration = Duration::from_millis(500);
 /// A process that still exists this long after it was killed counts as hung.
@@ -87,8 +85,6 @@ struct Unit {
     killed: Option<Instant>,
     /// Whether the unit has been reported to the agent as hung.
     hang_reported: bool,
-    /// The end of its grace period.
-    deadline: Option<Instant>,
 }
 
 struct Keeper {
@@ -223,8 +219,6 @@ impl Keeper {
         let polls_lease = self.lease.is_some() && self.alarm.is_none();
         if self.units.values().any(|unit| unit.killed.is_some()) {
             KILL_POLL_INTERVAL
-        } else if self.units.values().any(|unit| unit.deadline.is_some()) {
-            STOP_POLL_INTERVAL
         } else if self.shared_limit.is_some() && !self.units.is_empty() {
             shared_limit::POLL_INTERVAL
         } else if self.lacks_launchers() && self.idle_delay == IDLE_DELAY {
@@ -248,13 +242,11 @@ impl Keeper {
                     oom_killed: false,
                     killed: None,
                     hang_reported: false,
-                    deadline: None,
                 };
                 self.units.insert(number, unit);
                 self.waiting.push_back((number, *program, files));
             }
             Order::Kill { number } => self.kill(number),
-            Order::Stop { number, grace_ms } => self.terminate(number, Duration::from_millis(grace_ms)),
             Order::Lease { until_ms } => {
                 let until = Duration::from_millis(until_ms);
                 self.lease = Some(until);
@@ -322,8 +314,6 @@ impl Keeper {
                 let Some(unit) = self.units.get_mut(&number) else { return };
                 if unit.killed.is_some() {
                     spawned.signal(Signal::SIGKILL);
-                } else if unit.deadline.is_some() {
-                    spawned.signal(Signal::SIGTERM);
                 }
                 match (&mut self.stopped, &spawned.group) {
                     (Some(_), Some(group)) => group.freeze(true),
@@ -353,27 +343,8 @@ impl Keeper {
         }
         let Some(unit) = self.units.get_mut(&number) else { return };
         unit.killed.get_or_insert_with(Instant::now);
-        unit.deadline = None;
         if let Some(leader) = unit.leader.as_ref().filter(|_| !unit.exited) {
             leader.signal(Signal::SIGKILL);
-        }
-    }
-
-    /// Sends `SIGTERM` to a unit. A unit that cannot run cannot exit either, and is killed.
-    fn terminate(&mut self, number: u64, grace: Duration) {
-        let can_run = self.stopped.is_none() && !grace.is_zero();
-        let unit = self.units.get_mut(&number).filter(|unit| unit.killed.is_none() && can_run);
-        let Some(unit) = unit else { return self.kill(number) };
-        unit.deadline = Some(Instant::now() + grace);
-        // A process that is still starting gets the signal once it runs.
-        let Some(leader) = unit.leader.as_ref() else { return };
-        leader.signal(Signal::SIGTERM);
-        if leader.group.is_none() {
-            let leader = leader.pid;
-            let mut elsewhere =
-                [process_tree::descendants(&[leader]), self.remaining_processes(number, leader)].concat();
-            elsewhere.retain(|process| process.group != leader);
-            process_tree::signal_all(&elsewhere, Signal::SIGTERM);
         }
     }
 
@@ -382,10 +353,6 @@ impl Keeper {
             self.stop_all();
         }
         let now = Instant::now();
-        let late = self.units.iter().filter(|(_, unit)| unit.deadline.is_some_and(|deadline| deadline <= now));
-        for number in late.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.kill(number);
-        }
         let ending = self.units.iter().filter(|(_, unit)| unit.exited || unit.killed.is_some());
         for number in ending.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.finish_unit(number);
@@ -421,8 +388,7 @@ impl Keeper {
         }
     }
 
-    /// Advances the end of a unit, and reports it once no process is left. A unit that was asked to stop keeps its
-    /// grace period after its leader has exited, because the leader may have been a wrapper script.
+    /// Advances the end of a unit, and reports it once no process is left.
     fn finish_unit(&mut self, number: u64) {
         let Some(unit) = self.units.get_mut(&number) else { return };
         let Some(leader) = unit.leader.as_ref().map(|leader| leader.pid) else { return };
@@ -436,21 +402,18 @@ impl Keeper {
             }
             return;
         }
-        let (has_time, oom_killed) = (unit.deadline.is_some(), unit.oom_killed);
+        let oom_killed = unit.oom_killed;
         let left = self.remaining_processes(number, leader);
         if left.is_empty() {
             let Some(leader) = self.units.remove(&number).and_then(|unit| unit.leader) else { return };
-            let (end, used) = leader.reap(oom_killed);
+            let end = leader.reap(oom_killed);
             let may_restart = end != End::Status(0);
-            self.send_event(Event::Ended { number, end, used });
+            self.send_event(Event::Ended { number, end });
             if may_restart && self.launchers.is_empty() && self.stopped.is_none() {
                 // Prepare a launcher for the restart while the cluster decides.
                 self.launchers = self.launcher().into_iter().collect();
             }
             return;
-        }
-        if has_time {
-            return self.reap_orphans();
         }
         self.kill_remaining(number, &left);
         if let Some(process) = left.first().filter(|_| is_hung) {

@@ -21,12 +21,6 @@ pub enum Order {
         /// The unit to kill.
         number: u64,
     },
-    /// Send SIGTERM to a process's whole unit, and kill what is left after a grace period.
-    Stop {
-        number: u64,
-        /// How long to wait, in milliseconds.
-        grace_ms: u64,
-    },
     /// Let all processes run until this deadline.
     Lease {
         /// On the clock of [`since_boot`], in milliseconds.
@@ -121,12 +115,7 @@ pub enum Event {
         spawn_error: SpawnError,
     },
     /// A process has ended, and nothing of its unit is left.
-    Ended {
-        number: u64,
-        end: End,
-        /// The resources that it and its descendants used.
-        used: Usage,
-    },
+    Ended { number: u64, end: End },
     /// A killed process has not exited: it is blocked in the kernel.
     Hung {
         number: u64,
@@ -147,15 +136,6 @@ pub enum End {
         /// Its own limit, if that was reached.
         limit_bytes: Option<u64>,
     },
-}
-
-/// The resource usage of a process and, as far as this host can tell, of its descendants.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Usage {
-    /// Peak memory, in bytes.
-    pub memory_bytes: u64,
-    /// CPU time, in milliseconds.
-    pub cpu_ms: u64,
 }
 
 /// The time since boot, including time spent suspended.

@@ -2,17 +2,15 @@
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};
-use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use rekindle_os::KillSwitch;
 use rustix::process::{WaitOptions, waitpid};
-use wait4::{ResourceUsage, Wait4};
 
 use crate::groups::Cgroup;
 use crate::limits;
-use crate::messages::{End, Usage};
+use crate::messages::End;
 
 const SIGKILL_NUMBER: i32 = Signal::SIGKILL as i32;
 
@@ -46,22 +44,11 @@ impl Spawned {
 
     /// Reaps the exited leader and removes its cgroup. `oom_killed` is whether the kernel has just made an OOM kill on
     /// this host; it is used if the cgroup does not count them.
-    pub(crate) fn reap(mut self, oom_killed: bool) -> (End, Usage) {
-        let (status, used) = self.wait();
+    pub(crate) fn reap(mut self, oom_killed: bool) -> End {
+        let status = self.wait();
         let group = self.group.as_ref();
-        let own = |file, name| group.and_then(|group| group.value(file, name));
-        let used = used.as_ref();
-        let cpu = used.map(|used| used.utime + used.stime).unwrap_or_default();
-        let peak = group.and_then(|group| group.read("memory.peak")?.trim().parse().ok());
-        let used = Usage {
-            memory_bytes: peak.or(used.map(|used| used.maxrss)).unwrap_or_default(),
-            cpu_ms: own("cpu.stat", "usage_usec")
-                .map_or(cpu, Duration::from_micros)
-                .as_millis()
-                .try_into()
-                .unwrap_or(u64::MAX),
-        };
-        let oom_killed = own("memory.events", "oom_kill").map_or(oom_killed, |kills| kills > 0);
+        let kills = group.and_then(|group| group.value("memory.events", "oom_kill"));
+        let oom_killed = kills.map_or(oom_killed, |kills| kills > 0);
         let limit_bytes = group.filter(|_| oom_killed).and_then(limits::memory);
         let end = match status.map(|status| (status.code(), status.signal())) {
             Some((Some(status), _)) => End::Status(status),
@@ -72,16 +59,15 @@ impl Spawned {
         if let Some(group) = group {
             group.remove();
         }
-        (end, used)
+        end
     }
 
-    /// Only its cgroup knows what a forked process has used.
-    fn wait(&mut self) -> (Option<ExitStatus>, Option<ResourceUsage>) {
+    fn wait(&mut self) -> Option<ExitStatus> {
         if let Some(process) = &mut self.process {
-            return process.wait4().ok().map(|reaped| (reaped.status, reaped.rusage)).unzip();
+            return process.wait().ok();
         }
         let pid = rustix::process::Pid::from_raw(self.pid);
         let reaped = pid.and_then(|pid| waitpid(Some(pid), WaitOptions::empty()).ok().flatten());
-        (reaped.map(|(_, status)| ExitStatus::from_raw(status.as_raw())), None)
+        reaped.map(|(_, status)| ExitStatus::from_raw(status.as_raw()))
     }
 }

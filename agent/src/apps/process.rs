@@ -132,7 +132,7 @@ impl WorkerTask {
         let (mut socket, input) = socket_pair().map_err(|error| error.to_string())?;
         let handle = self.environment.launcher.handle();
         let running = self.environment.launcher.start(&handle, request, input, &self.tasks).await;
-        let Running { pid, unlimited, is_forked, stdout, stderr, exit } =
+        let Running { pid, unlimited, is_forked, stdout, stderr, mut ended } =
             running.map_err(|spawn_error| spawn_error.message)?;
         if is_forked {
             drop(self.events.send(Event::Forked(self.id)).await);
@@ -154,7 +154,6 @@ impl WorkerTask {
             drop(socket::write(writer, outgoing, &self.bodies, &loans).await);
             std::future::pending::<()>().await;
         };
-        let mut ended = exit.ended;
         let exchange = async {
             let stop_cause = tokio::select! {
                 stop_cause = self.read(reader, &mask) => stop_cause,
@@ -163,7 +162,7 @@ impl WorkerTask {
             };
             let exit_timeout = if stop_cause.is_some() { Duration::ZERO } else { EXIT_TIMEOUT };
             if let Ok(end) = timeout(exit_timeout, &mut ended).await {
-                return stop_cause.unwrap_or_else(|| describe_end(end.ok().map(|(end, _)| end)));
+                return stop_cause.unwrap_or_else(|| describe_end(end.ok()));
             }
             handle.kill();
             drop(ended.await);

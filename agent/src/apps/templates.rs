@@ -154,19 +154,18 @@ impl TemplateTask {
     async fn run(self, request: Request) {
         let (app, handle) = (request.name.clone(), self.environment.launcher.handle());
         let preloads = request.environment.contains_key(PRELOAD_VARIABLE);
-        let Some((socket, Running { stdout, stderr, exit, .. })) = self.start(&handle, request).await else {
+        let Some((socket, Running { stdout, stderr, mut ended, .. })) = self.start(&handle, request).await else {
             self.state.send_replace(State::Failed);
             return;
         };
         let supervision = async {
-            let mut ended = exit.ended;
             let (last, has_ended) = tokio::select! {
                 last = self.serve(socket, &app, preloads) => (last, false),
                 () = self.stop.cancelled() => (State::Failed, false),
                 end = &mut ended => {
                     // Another template would fail in the same way before it is ready, unless a signal has ended this one.
                     let is_loading = matches!(*self.state.borrow(), State::Loading);
-                    let is_broken = is_loading && matches!(end, Ok((End::Status(_), _)));
+                    let is_broken = is_loading && matches!(end, Ok(End::Status(_)));
                     (if is_broken { State::Refused } else { State::Failed }, true)
                 }
             };

@@ -262,9 +262,6 @@ fn no_number(line: &[u8], column: usize) -> String {
     found.into_iter().next().map_or_else(String::new, |word| format!("`{word}` is not in JSON; "))
 }
 
-/// In the place of a line to a worker: nothing follows.
-pub const END_OF_INPUT: Vec<u8> = Vec::new();
-
 /// A line to a worker.
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]

@@ -12,7 +12,6 @@ use rekindle_statemachine::ids::EntryTime;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::leases::expiry::LeaseExpiry;
 use crate::leases::timer::LeaseTimer;
 use crate::leases::{Holder, Leases};
 use crate::membership::feature_level::Levels;
@@ -113,7 +112,6 @@ impl Leader {
         let rest = (self.leases.ttl() / 10).clamp(look, MAX_RESTING_INTERVAL);
         let mut lease_timer = LeaseTimer::default();
         let mut alone_since = None;
-        let mut lease_expiry = LeaseExpiry::default();
         loop {
             let agents = self.replica.view();
             let now = Instant::now();
@@ -129,10 +127,10 @@ impl Leader {
             } else if alone_since.get_or_insert_with(Instant::now).elapsed() > self.isolated_after * load.slowdown() {
                 self.hub.refuse_all();
             }
-            let mut ended = lease_expiry.among(&silent, now, &self.replica);
-            ended.extend(silent.iter().filter(|holder| self.leases.is_revoked(holder)).cloned());
+            let expirable = self.replica.state().expirable(&silent.iter().map(|(agent, _)| agent).collect());
+            let ends = |holder: &&Holder| expirable.contains(&holder.0) || self.leases.is_revoked(holder);
+            let mut ended: Vec<_> = silent.iter().filter(ends).cloned().collect();
             ended.sort();
-            ended.dedup();
             if !ended.is_empty() {
                 lease_timer.start_over();
             }

@@ -6,7 +6,6 @@
 //!
 //! All leaders use the same TTL: the cluster's first leader commits it to the replicated state.
 
-mod expiry;
 pub(crate) mod leader;
 mod timer;
 

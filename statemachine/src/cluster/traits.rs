@@ -38,6 +38,11 @@ impl AgentProfile {
         !self.is_reserved() || self.namespaces().any(|own| Some(own) == namespace)
     }
 
+    /// Whether some session may run on both agents.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        !self.is_reserved() || self.namespaces().any(|namespace| other.serves(Some(namespace)))
+    }
+
     /// Its value of a label such as `zone`.
     pub(crate) fn value(&self, key: &str) -> Option<&str> {
         self.labels.iter().find_map(|label| label.strip_prefix(key)?.strip_prefix('='))

@@ -62,8 +62,7 @@ pub struct Order {
     pub places: Vec<Place>,
     /// The stable line: for each role, the position below which nothing is needed any more. Empty if the goal is `End`.
     pub stable: Vec<u64>,
-    /// For each role that the receiver runs, the blobs that the state refers to. Other blobs of these roles may be
-    /// deleted according to [`BlobName::is_garbage`].
+    /// For each role that the receiver runs, the blobs that the state refers to.
     pub blobs: Vec<(RoleId, Vec<BlobName>)>,
     /// The receiver's roles that must take an additional checkpoint, with the number of the border at which to take it.
     pub save_at: BTreeMap<RoleId, u64>,

@@ -318,12 +318,7 @@ impl Index {
         self.homes.get(agent)?.first()
     }
 
-    /// Whether a session without a directive for this agent has a role whose messages are on its disk.
-    pub(crate) fn awaits_disk_of(&self, agent: &AgentId) -> bool {
-        self.awaiting_disk.contains_key(agent)
-    }
-
-    /// The agents for which [`Self::awaits_disk_of`] holds.
+    /// The agents whose disks hold messages of a session that has no directive for them.
     pub(crate) fn awaited_disks(&self) -> impl Iterator<Item = &AgentId> {
         self.awaiting_disk.keys()
     }

@@ -3,14 +3,11 @@
 //!
 //! Invariant: a blob name is used once. A blob never changes, and one that may be deleted is never needed again.
 
-mod transfer;
-
 use std::fmt;
 
 use rekindle_protocol::history::Base;
 use serde::{Deserialize, Serialize};
 
-pub use self::transfer::{BlobCleanup, SaveError, Source};
 use crate::ids::{Incarnation, StoreId};
 
 /// A worker's state at a position.
@@ -121,19 +118,6 @@ impl BlobName {
     pub fn initial(position: u64) -> Self {
         BlobName { incarnation: Incarnation(0), number: 1, position }
     }
-
-    /// Whether this names the checkpoint from which a role starts.
-    pub fn is_initial(&self) -> bool {
-        *self == Self::initial(self.position)
-    }
-
-    /// Whether this blob can never be referenced again, given the role's current `incarnation`, its `stable` position,
-    /// and the blobs `known` to the log.
-    pub fn is_garbage(&self, incarnation: Incarnation, stable: u64, known: &[BlobName]) -> bool {
-        // The log learns of blobs in name order, and accepts none from a replaced process.
-        let decided = self.incarnation < incarnation || known.iter().any(|known| self < known);
-        self.position < stable || (decided && !known.contains(self))
-    }
 }
 
 impl fmt::Display for BlobName {
@@ -171,16 +155,5 @@ mod tests {
         for text in ["", "3-1", "3-1-40-2", "3--40", "3-1-40.part", "a-b-c"] {
             assert_eq!(text.parse::<BlobName>(), Err(()), "{text}");
         }
-    }
-
-    #[test]
-    fn a_blob_is_garbage_once_the_log_cannot_refer_to_it() {
-        let known = [name(2, 5, 40), name(3, 2, 60)];
-        let garbage = |name: BlobName| name.is_garbage(Incarnation(3), 30, &known);
-        assert!(!garbage(known[0]) && !garbage(known[1]));
-        assert!(!garbage(name(3, 3, 70)), "the log may hear of it yet");
-        assert!(garbage(name(3, 1, 50)), "the log has heard of a later one: it was refused, or thinned out");
-        assert!(garbage(name(2, 6, 50)), "undone with its process");
-        assert!(garbage(name(3, 3, 20)), "the stable line has passed it");
     }
 }

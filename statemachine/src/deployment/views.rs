@@ -1,58 +1,8 @@
-//! The answers to the leader's queries about sessions and agents.
-
-use std::collections::BTreeMap;
+//! The responses that an open recovery awaits from agents.
 
 use rekindle_protocol::image::RoleId;
 
-use crate::cluster::agents::Agent;
-use crate::cluster::leases::Duty;
-use crate::deployment::index::AgentGroup;
-use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, Incarnation, RecoveryNumber, SessionId, StoreId};
-
-/// Why an agent does not take a role.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
-    /// The role is pinned to another agent.
-    Another,
-    /// The agent is cordoned or draining.
-    TakesNone(Duty),
-    /// The agent is reserved for other namespaces.
-    Reserved,
-    /// The agent lacks this label.
-    Lacks(String),
-    /// The agent keeps no messages on disk.
-    NoDisk,
-    /// The agent is at its capacity.
-    Full(u32),
-}
-
-impl Refusal {
-    pub(crate) fn of(agent: &Agent, duty: Duty, load: u64, group: &AgentGroup) -> Option<Self> {
-        if duty != Duty::Open {
-            Some(Refusal::TakesNone(duty))
-        } else if !agent.traits.serves(group.namespace.as_deref()) {
-            Some(Refusal::Reserved)
-        } else if let Some(label) = group.label.as_ref().filter(|label| !agent.traits.labels.contains(*label)) {
-            Some(Refusal::Lacks(label.clone()))
-        } else if group.disk && agent.store == StoreId::NONE {
-            Some(Refusal::NoDisk)
-        } else {
-            agent.traits.capacity.filter(|capacity| load >= u64::from(*capacity)).map(Refusal::Full)
-        }
-    }
-}
-
-/// The progress of each role that is stored on an agent's disk.
-pub type DiskProgress = BTreeMap<(SessionId, Generation, RoleId), RoleProgress>;
-
-/// A role's progress. Further progress compares as greater.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RoleProgress {
-    /// The role's last incarnation.
-    pub incarnation: Incarnation,
-    /// The number of events that it had completed.
-    pub position: u64,
-}
+use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, RecoveryNumber, SessionId};
 
 /// A response that an open recovery awaits from an agent. The leader expires the agent if it takes too long.
 #[derive(Clone, Debug, PartialEq, Eq)]

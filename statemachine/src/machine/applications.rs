@@ -165,12 +165,7 @@ impl StateMachine {
         let outcome = (0..).zip(OUTCOMES).find_map(|(number, known)| (known == outcome).then_some(number));
         let name = (id, session.generation, outcome.unwrap_or_default());
         let expires = EntryTime(self.state.apps.clock.at(time).0.saturating_add(limits::KEEP_MS));
-        self.state.apps.history.add_snapshot(
-            name,
-            View { state: alone, loads: SharedMap::default() }.snapshot(),
-            expires,
-            &mut self.app_effects,
-        );
+        self.state.apps.history.add_snapshot(name, View { state: alone }.snapshot(), expires, &mut self.app_effects);
     }
 
     /// Deletes a session of a deployment file from the history, and returns whether it was there.

@@ -1,8 +1,6 @@
 //! The start and end of agents' leases, and the effect on their sessions.
 
-use std::collections::VecDeque;
-
-use rekindle_protocol::image::RoleId;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::cluster::access::TokenDigest;
 use crate::cluster::agents::{Agent, check_agent, check_name};
@@ -13,8 +11,7 @@ use crate::deployment::effect::Effect;
 use crate::deployment::rules::agent_loss::{self, AgentLoss};
 use crate::deployment::rules::context::EntryMeta;
 use crate::deployment::rules::{placement, relocation};
-use crate::deployment::session::{Phase, Role, Session};
-use crate::deployment::views::{DiskProgress, RoleProgress};
+use crate::deployment::session::Session;
 use crate::ids::{AgentId, AgentInstance, SessionId, StoreId};
 use crate::limits;
 use crate::machine::StateMachine;
@@ -83,42 +80,15 @@ impl StateMachine {
         })
     }
 
-    /// Whether the agent may discard the on-disk data of sessions for which it has no directive. It may not while a
-    /// session waits for that disk, as when the agent is cordoned.
-    pub fn has_settled(&self, agent: &AgentId) -> bool {
-        !self.is_behind() && !self.index.awaits_disk_of(agent)
-    }
-
-    /// Finds a role for which the disk has fewer events than the log knows of, which means that the disk is an outdated
-    /// copy.
-    ///
-    /// An agent reports only what is on its disk, so the log is never ahead of it. The only exception is the new
-    /// incarnation of a restarting role, which the agent may not know yet.
-    pub fn missing_on_disk(
-        &self,
-        agent: &AgentId,
-        store: StoreId,
-        disk: &DiskProgress,
-    ) -> Option<(&SessionId, RoleId)> {
-        let sessions = self.index.homes.get(agent)?.iter().filter_map(|session| self.session(session));
-        let roles = sessions
-            .filter(|session| !session.has_ended())
-            .flat_map(|session| session.numbered_roles().map(move |(id, role)| (session, id, role)));
-        let is_here =
-            |role: &Role| role.placement.home.as_ref().is_some_and(|home| home.agent == *agent && home.store == store);
-        let missing = |(session, id, role): &(&Session, RoleId, &Role)| {
-            let known = RoleProgress { incarnation: role.incarnation, position: role.progress.known() };
-            let has_restored = matches!(&session.phase, Phase::Restoring(open) if open.has_restored(*id));
-            let kept = disk.get(&(session.id.clone(), session.generation, *id));
-            if role.restarting && !has_restored {
-                // For a role with no events on this agent, the disk may have nothing, or a copy from an earlier stay.
-                kept.map_or(0, |kept| surviving_events(session, *id, *kept)).max(role.placement.arrival_position)
-                    < known.position
-            } else {
-                kept.is_none_or(|kept| *kept < known)
-            }
-        };
-        roles.filter(|(_, _, role)| is_here(role)).find(missing).map(|(session, id, _)| (&session.id, id))
+    /// The silent agents whose leases should end: they host nothing, or a responsive agent can take over. The others may
+    /// come back, and none of their work is lost in the meantime.
+    pub fn expirable<'a>(&self, silent: &BTreeSet<&'a AgentId>) -> BTreeSet<&'a AgentId> {
+        let hosts = self.app_index.hosts().filter(|host| self.holds_lease(host));
+        let hosts: BTreeSet<_> = hosts.map(|host| &host.agent).collect();
+        let is_available = |other: &&Agent| !silent.contains(&other.id) && self.duty(&other.id) == Duty::Open;
+        let is_replaceable =
+            |agent: &Agent| self.agents().filter(is_available).any(|other| other.traits.overlaps(&agent.traits));
+        silent.iter().copied().filter(|id| !hosts.contains(id) || self.agent(id).is_some_and(is_replaceable)).collect()
     }
 
     /// Starts a lease. Idempotent for the same instance. A new instance ends the previous one's lease, and gets its own
@@ -333,12 +303,4 @@ impl StateMachine {
             Ok(Reply::Done)
         })
     }
-}
-
-/// How many events of a role's earlier process have survived all rollbacks. Later ones may have been replaced since.
-fn surviving_events(session: &Session, id: RoleId, earlier: RoleProgress) -> u64 {
-    let since = session.roles[id.index()].incarnation.0.saturating_sub(earlier.incarnation.0);
-    let lines = session.recoveries().rev().filter_map(|recovery| recovery.decision?.line.roles.get(id.index()));
-    let restarts = lines.filter(|line| line.restarted).zip(0..since);
-    restarts.filter_map(|(line, _)| line.position).fold(earlier.position, u64::min)
 }

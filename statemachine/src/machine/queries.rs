@@ -19,7 +19,7 @@ use crate::shared::SharedMap;
 impl StateMachine {
     /// A view of the current state that stays readable while later entries are applied.
     pub fn view(&self) -> View {
-        View { state: self.state.clone(), loads: self.index.loads.clone() }
+        View { state: self.state.clone() }
     }
 
     /// The feature level in force.

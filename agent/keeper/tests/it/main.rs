@@ -99,7 +99,7 @@ fn a_unit_ends_with_all_its_descendants() {
     let daemon = pid(&mut output);
     assert!(matches!(keeper.next(), Some(Event::Started { number: 1, .. })));
     // Its stdin is closed, so it exits.
-    assert!(matches!(keeper.next(), Some(Event::Ended { number: 1, end: End::Status(3), .. })));
+    assert!(matches!(keeper.next(), Some(Event::Ended { number: 1, end: End::Status(3) })));
     assert!(!is_alive(daemon), "what it started outlives it");
 }
 
@@ -111,9 +111,8 @@ fn without_groups_a_daemon_that_has_cleared_its_environment_ends_with_its_own_un
     keeper.order(&Order::Kill { number: 1 }).expect("an order");
     while !matches!(keeper.next().expect("the keeper lives"), Event::Ended { number: 1, .. }) {}
     assert_eq!((is_alive(first), is_alive(second)), (false, true));
-    // The daemon is stopped gracefully too.
-    keeper.order(&Order::Stop { number: 2, grace_ms: 600_000 }).expect("an order");
-    until("it to be asked to end", || !is_alive(second));
+    keeper.order(&Order::Kill { number: 2 }).expect("an order");
+    until("the other daemon to end", || !is_alive(second));
 }
 
 /// The daemon's resource limits do not identify its worker, as after `su`, which resets them.
@@ -152,7 +151,7 @@ fn a_unit_runs_in_a_cgroup_that_is_removed_afterwards() {
     };
     assert!(matches!(keeper.next(), Some(Event::Started { number: 1, .. })));
     signal(leader, Signal::SIGUSR1);
-    assert!(matches!(keeper.next(), Some(Event::Ended { number: 1, end: End::Status(3), .. })));
+    assert!(matches!(keeper.next(), Some(Event::Ended { number: 1, end: End::Status(3) })));
     assert!(!is_alive(daemon), "what it started outlives it");
     assert!(!group.exists());
     drop(keeper);
@@ -319,33 +318,6 @@ fn workers_stop_at_lease_expiry_even_if_their_keeper_was_frozen() {
         drop(connection);
         assert!(!both.iter().any(|pid| is_alive(*pid)));
     }
-}
-
-#[test]
-fn a_stopped_unit_gets_its_grace_period() {
-    let connection = keeper();
-    let mut polite =
-        start(&connection, 1, "exec 2>/dev/null; trap 'echo bye; exit 7' TERM; echo up; while :; do sleep 0.01; done");
-    assert_eq!(line(&mut polite), "up");
-    connection.order(&Order::Stop { number: 1, grace_ms: 60_000 }).expect("an order");
-    assert_eq!(line(&mut polite), "bye");
-    assert!(matches!(connection.next(), Some(Event::Started { number: 1, .. })));
-    assert!(matches!(connection.next(), Some(Event::Ended { number: 1, end: End::Status(7), .. })));
-
-    // The wrapper shell exits at once, while its child cleans up.
-    let polite = "trap 'echo bye; exit 0' TERM; echo up; while :; do sleep 0.01; done";
-    let mut wrapped = start(&connection, 3, &format!("exec 2>/dev/null; sh -c \"{polite}\"; true"));
-    assert_eq!(line(&mut wrapped), "up");
-    connection.order(&Order::Stop { number: 3, grace_ms: 60_000 }).expect("an order");
-    assert_eq!(line(&mut wrapped), "bye");
-    assert!(matches!(connection.next(), Some(Event::Started { number: 3, .. })));
-    assert!(matches!(connection.next(), Some(Event::Ended { number: 3, end: End::Signal(15), .. })));
-
-    let mut deaf = start(&connection, 2, "trap '' TERM; echo up; while :; do sleep 0.01; done");
-    assert_eq!(line(&mut deaf), "up");
-    connection.order(&Order::Stop { number: 2, grace_ms: 50 }).expect("an order");
-    assert!(matches!(connection.next(), Some(Event::Started { number: 2, .. })));
-    assert!(matches!(connection.next(), Some(Event::Ended { number: 2, end: End::Signal(9), .. })));
 }
 
 #[test]

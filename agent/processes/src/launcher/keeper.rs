@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use rekindle_keeper::Connection;
-use rekindle_keeper::messages::{End, Event, Order, Program, SpawnError, Usage};
+use rekindle_keeper::messages::{End, Event, Order, Program, SpawnError};
 use rekindle_net::backoff::Backoff;
 use rekindle_net::secret::variables;
 use tokio::sync::{oneshot, watch};
@@ -87,7 +87,7 @@ impl Table {
 /// An order that has not been sent to the keeper yet.
 enum Queued {
     Start(u64, Box<Program>, Vec<OwnedFd>),
-    End(Order),
+    Kill(u64),
     /// Stands for the latest lease at the time that it is sent.
     Lease,
 }
@@ -96,8 +96,7 @@ enum Queued {
 struct Process {
     name: String,
     started: Option<oneshot::Sender<Result<Spawned, SpawnError>>>,
-    ended: Option<oneshot::Sender<(End, Usage)>>,
-    hangs: Option<oneshot::Sender<u32>>,
+    ended: Option<oneshot::Sender<End>>,
 }
 
 /// A process that is being started.
@@ -106,11 +105,8 @@ pub(crate) struct Launched {
     pub(crate) stderr: OwnedFd,
     /// Resolves when the process runs, or with the reason why it does not.
     pub(crate) started: oneshot::Receiver<Result<Spawned, SpawnError>>,
-    /// Resolves with its exit and resource usage, once its whole unit is gone. Closed without a value if the keeper was
-    /// killed, and the process with it.
-    pub(crate) ended: oneshot::Receiver<(End, Usage)>,
-    /// Resolves with the pid of a process that was killed but does not exit.
-    pub(crate) hangs: oneshot::Receiver<u32>,
+    /// Resolves once its whole unit is gone. Closed without a value if the keeper was killed, and the process with it.
+    pub(crate) ended: oneshot::Receiver<End>,
 }
 
 impl Keeper {
@@ -174,7 +170,6 @@ impl Keeper {
         descriptors::check_reserve(&their_error)?;
         let (started_sender, started) = oneshot::channel();
         let (ended_sender, ended) = oneshot::channel();
-        let (hangs_sender, hangs) = oneshot::channel();
         let mut table = self.table();
         if table.expected.remove(&number) == Some(true) {
             return Err(io::Error::other("it was stopped before it was started"));
@@ -183,30 +178,18 @@ impl Keeper {
             return Err(io::Error::other("the keeper of this host is being started"));
         }
         let name = program.name.clone();
-        table.processes.insert(
-            number,
-            Process { name, started: Some(started_sender), ended: Some(ended_sender), hangs: Some(hangs_sender) },
-        );
+        table.processes.insert(number, Process { name, started: Some(started_sender), ended: Some(ended_sender) });
         let files = [their_input, their_output.into(), their_error.into()].into_iter().chain(template);
         table.enqueue(Queued::Start(number, Box::new(program), files.collect()));
         let (stdout, stderr) = (our_output.into(), our_error.into());
-        Ok(Launched { stdout, stderr, started, ended, hangs })
+        Ok(Launched { stdout, stderr, started, ended })
     }
 
     /// Kills a process and its descendants. A process that has not started yet never will.
     pub(crate) fn kill(&self, number: u64) {
-        self.end_process(number, Order::Kill { number });
-    }
-
-    /// Asks a process and all that it started to end, and kills what is left after `grace`.
-    pub(crate) fn stop(&self, number: u64, grace: Duration) {
-        self.end_process(number, Order::Stop { number, grace_ms: millis(grace) });
-    }
-
-    fn end_process(&self, number: u64, order: Order) {
         let mut table = self.table();
         if table.processes.contains_key(&number) {
-            table.enqueue(Queued::End(order));
+            table.enqueue(Queued::Kill(number));
         } else {
             table.expected.entry(number).and_modify(|stop_requested| *stop_requested = true);
         }
@@ -264,7 +247,7 @@ impl Keeper {
                     }
                     continue;
                 }
-                Queued::End(order) => Some(order),
+                Queued::Kill(number) => Some(Order::Kill { number }),
                 Queued::Lease => {
                     let mut table = self.table();
                     table.lease_is_queued = false;
@@ -322,18 +305,14 @@ impl Keeper {
                 let process = table.processes.remove(&number);
                 drop(process.and_then(|process| process.started).map(|started| started.send(Err(spawn_error))));
             }
-            Event::Ended { number, end, used } => {
+            Event::Ended { number, end } => {
                 let Some(waiting) = table.processes.remove(&number).and_then(|process| process.ended) else { return };
                 // The worker's task may be gone.
-                let _ = waiting.send((end, used));
+                let _ = waiting.send(end);
             }
             Event::Hung { number, pid } => {
-                let Some(process) = table.processes.get_mut(&number) else { return };
+                let Some(process) = table.processes.get(&number) else { return };
                 tracing::warn!(role = process.name, pid, "a killed worker has not exited: it is blocked in the kernel");
-                if let Some(waiting) = process.hangs.take() {
-                    // The worker's task may be gone.
-                    let _ = waiting.send(pid);
-                }
             }
         }
     }

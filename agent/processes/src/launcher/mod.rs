@@ -1,4 +1,4 @@
-//! Starts and stops the worker processes of both engines, through the keeper (`rekindle-keeper`).
+//! Starts and kills worker processes, through the keeper (`rekindle-keeper`).
 //!
 //! Invariant: on an agent with a data directory, each process is [recorded](orphans) from its start to its exit.
 
@@ -10,17 +10,14 @@ pub mod secrets;
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::OnceLock;
-use std::time::Duration;
 
 pub use rekindle_keeper::messages::Origin;
-use rekindle_keeper::messages::{End, Limits, Program, SpawnError, Usage};
+use rekindle_keeper::messages::{End, Limits, Program, SpawnError};
 use rekindle_statemachine::ids::SessionKey;
 use rekindle_statemachine::spec::ProcessLimits;
 use tokio::net::unix::pipe;
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::keeper::{Keeper, Launched, Spawned};
@@ -58,15 +55,8 @@ pub struct Running {
     pub is_forked: bool,
     pub stdout: pipe::Receiver,
     pub stderr: pipe::Receiver,
-    pub exit: ExitWatch,
-}
-
-/// Receives the keeper's notifications that a process has exited or hangs.
-pub struct ExitWatch {
     /// Closed without a value if the keeper was killed, and the process with it.
-    pub ended: oneshot::Receiver<(End, Usage)>,
-    /// Resolves with the pid of a process that was killed but does not exit.
-    pub hangs: oneshot::Receiver<u32>,
+    pub ended: oneshot::Receiver<End>,
 }
 
 impl Launcher {
@@ -81,8 +71,7 @@ impl Launcher {
 
     /// Creates the handle for a process that has not started yet.
     pub fn handle(&self) -> Handle {
-        let (keeper, number) = (self.keeper.clone(), self.keeper.number());
-        Handle { keeper, number, adopted: OnceLock::new(), stop_requested: CancellationToken::new() }
+        Handle { keeper: self.keeper.clone(), number: self.keeper.number() }
     }
 
     /// Starts a process that reads `input`. A task in `tasks` deletes its record after its exit.
@@ -103,7 +92,7 @@ impl Launcher {
             message: error.to_string(),
         })?;
         let launched = self.keeper.launch(handle.number, program, input, template);
-        let Launched { stdout, stderr, started, ended, hangs } =
+        let Launched { stdout, stderr, started, ended } =
             launched.map_err(|error| SpawnError::transient(error.to_string()))?;
         let Spawned { pid, unlimited, is_forked } =
             started.await.map_err(|_| SpawnError::transient("its keeper has exited"))??;
@@ -115,7 +104,7 @@ impl Launcher {
         };
         let (stdout, stderr) = (register(stdout)?, register(stderr)?);
         let ended = self.record((pid, owner, name), ended, tasks);
-        Ok(Running { pid, unlimited, is_forked, stdout, stderr, exit: ExitWatch { ended, hangs } })
+        Ok(Running { pid, unlimited, is_forked, stdout, stderr, ended })
     }
 
     /// Records a process until it has ended, so that a successor of this agent finds it if the agent is killed together with its
@@ -123,15 +112,15 @@ impl Launcher {
     fn record(
         &self,
         (pid, owner, name): (u32, SessionKey, String),
-        ended: oneshot::Receiver<(End, Usage)>,
+        ended: oneshot::Receiver<End>,
         tasks: &TaskTracker,
-    ) -> oneshot::Receiver<(End, Usage)> {
+    ) -> oneshot::Receiver<End> {
         let Some(records) = self.records.clone() else { return ended };
         let (record, (sender, forwarded)) =
             (spawn_blocking(move || records.enter(pid, &owner, &name)), oneshot::channel());
         tasks.spawn(async move {
             // The worker's task may be gone.
-            let _ = ended.await.map(move |report| sender.send(report));
+            let _ = ended.await.map(move |end| sender.send(end));
             if let Ok(Some(record)) = record.await {
                 drop(spawn_blocking(|| record.erase()).await);
             }
@@ -140,47 +129,18 @@ impl Launcher {
     }
 }
 
-/// A pipe for a process's standard input: the agent's end, and the process's.
-pub fn input_pipe() -> io::Result<(pipe::Sender, OwnedFd)> {
-    let (theirs, ours) = io::pipe()?;
-    Ok((pipe::Sender::from_owned_fd(ours.into())?, theirs.into()))
-}
-
-/// Stops or kills a process, even one that has not started yet. Dropping the handle leaves the process running.
+/// Kills a process, even one that has not started yet. Dropping the handle leaves the process running.
 #[derive(Debug)]
 pub struct Handle {
     keeper: Keeper,
     /// Unique within this agent.
-    pub number: u64,
-    /// The number of the standby that runs in its place.
-    adopted: OnceLock<u64>,
-    /// Cancelled when the process must no longer be started.
-    pub stop_requested: CancellationToken,
+    number: u64,
 }
 
 impl Handle {
-    fn running_number(&self) -> u64 {
-        self.adopted.get().copied().unwrap_or(self.number)
-    }
-
-    /// Takes over a standby's process instead of starting one.
-    pub fn adopt(&self, standby: &Handle) {
-        self.adopted.get_or_init(|| standby.number);
-        if self.stop_requested.is_cancelled() {
-            self.kill();
-        }
-    }
-
     /// Kills the process and its descendants.
     pub fn kill(&self) {
-        self.stop_requested.cancel();
-        self.keeper.kill(self.running_number());
-    }
-
-    /// Sends SIGTERM to the process and its descendants, and kills what is left after `grace`.
-    pub fn stop(&self, grace: Duration) {
-        self.stop_requested.cancel();
-        self.keeper.stop(self.running_number(), grace);
+        self.keeper.kill(self.number);
     }
 }
 

@@ -5,8 +5,6 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::SealFlags;
@@ -24,11 +22,6 @@ pub const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
 /// A path that starts the running executable, even if its file has been replaced since, as by an upgrade.
 pub fn executable() -> PathBuf {
     "/proc/self/exe".into()
-}
-
-/// The address of a Unix socket that has no file.
-pub fn abstract_address(name: &str) -> io::Result<net::SocketAddr> {
-    net::SocketAddr::from_abstract_name(name)
 }
 
 /// Makes all writes to the file system of this directory durable.

@@ -5,13 +5,12 @@ use std::ops::RangeBounds;
 use rekindle_protocol::image::RoleId;
 
 use crate::deployment::effect::Effect;
-use crate::deployment::rules::context::{EntryMeta, RuleContext, require_named};
+use crate::deployment::rules::context::{EntryMeta, require_named};
 use crate::deployment::rules::release;
 use crate::deployment::session::{Phase, Session};
 use crate::deployment::views::{AckKind, AwaitedAck};
-use crate::ids::{AgentId, Generation, NodeId, SessionId};
+use crate::ids::{AgentId, Generation, SessionId};
 use crate::machine::StateMachine;
-use crate::machine::state::State;
 use crate::reply::{Rejection, Reply};
 
 impl StateMachine {
@@ -85,25 +84,6 @@ impl StateMachine {
             });
         }
         awaited
-    }
-
-    /// Whether other agents can take the roles for which this agent's acknowledgement is pending: see
-    /// [`Command::RelieveAgent`](crate::command::Command::RelieveAgent).
-    pub fn can_be_relieved(&self, session: &SessionId, agent: &AgentId) -> bool {
-        let State { sessions, protocols, agents, .. } = &self.state;
-        let Some(session) = sessions.get(session) else { return false };
-        let Some(image) = protocols.get(&session.protocol) else { return false };
-        let meta = self.meta(NodeId::default());
-        let ctx = RuleContext {
-            meta,
-            namespace: session.id.namespace(),
-            image,
-            table: None,
-            agents,
-            index: &self.index,
-            counted: true,
-        };
-        !release::relievable(&ctx, session, &self.roles_pending_on(session, agent), agent).is_empty()
     }
 
     /// The roles that run on an agent and for which a response is pending.

@@ -262,14 +262,10 @@ fn expired_replies_are_removed_a_few_at_a_time() {
 }
 
 #[test]
-fn a_silent_agent_keeps_its_lease_while_no_other_can_take_its_roles() {
-    let mut world = World::new(FEW, 1, 0);
-    let expirable =
-        |world: &World, silent: &[u32]| world.machine.silence(silent.iter().copied().map(agent)).expirable();
-    assert!(expirable(&world, &[0]).is_empty());
-    world.done(register(1, 1));
-    assert_eq!(expirable(&world, &[0]), BTreeSet::from([agent(0)]));
-    assert_eq!(expirable(&world, &[0, 1]), BTreeSet::from([agent(1)]), "one that runs nothing keeps nothing");
+fn a_stored_deployment_session_keeps_no_silent_agent_alive() {
+    let silent = agent(0);
+    let silent = BTreeSet::from([&silent]);
+    assert_eq!(World::new(FEW, 1, 0).machine.expirable(&silent), silent);
 }
 
 #[test]
@@ -278,9 +274,7 @@ fn the_cost_of_a_view_does_not_grow_with_the_state() {
         let world = World::new(size, 1, size);
         cost::accesses();
         let (view, outstanding) = (world.machine.view(), world.machine.outstanding(&agent(0)));
-        let silence = world.machine.silence([agent(0)]);
         let accesses = cost::accesses();
-        assert_eq!(silence.expirable().len(), 1, "others can have its roles");
         assert_eq!((view.sessions().count(), outstanding.len()), (size as usize, size as usize));
         accesses
     };

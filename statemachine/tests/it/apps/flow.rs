@@ -3,5 +3,6 @@
 mod clock;
 pub(crate) mod cluster;
 mod imports;
+mod leases;
 mod limits;
 mod sessions;
