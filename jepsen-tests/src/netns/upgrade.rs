@@ -132,7 +132,8 @@ async fn replace_agent(site: &Cluster, agent: &Member, build: &Build) -> Result<
     let (client, name) = (site.contact.client()?, &agent.host.name);
     let is_to = async |duty: Duty| {
         let request = CordonAgentRequest { agent: name.clone(), duty: duty.into(), ..Default::default() };
-        client.cordon_agent(request).await
+        let is_set = async || Ok(client.cordon_agent(request.clone()).await.ok());
+        within(&format!("{name} is not {duty:?}"), is_set).await
     };
     let becomes = async |words: &str, seen: fn(&Agent) -> bool| {
         within(&format!("{name} {words}"), async || {
@@ -154,7 +155,7 @@ async fn replace_agent(site: &Cluster, agent: &Member, build: &Build) -> Result<
     // The lease of the previous process may still be valid, so `live` does not show that this one has registered.
     within(&format!("{name} is not ready"), async || Ok(is_ready(agent).await.unwrap_or(false).then_some(()))).await?;
     becomes("has not reconnected", |agent| agent.live).await?;
-    Ok(is_to(Duty::Open).await?)
+    is_to(Duty::Open).await
 }
 
 async fn is_ready(agent: &Member) -> Result<bool> {
