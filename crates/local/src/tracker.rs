@@ -3,17 +3,19 @@
 //! An event is a message that the role sends or receives, an attempt of a step that it ends, or a timer, signal or child for which it
 //! has waited. The count continues across restarts, so an event that the role repeats counts again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use rekindle_agent::Probe;
+use rekindle_console::apps::app_file::AppFile;
 use rekindle_console::exit;
 use rekindle_node::apps::local_revision;
 use rekindle_proto::v1;
 use rekindle_protocol::network::declared_name;
+use rekindle_protocol::recovery::policy::Mode;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use tokio::sync::mpsc;
 
@@ -57,20 +59,26 @@ pub struct Progress {
     pub trails: BTreeMap<String, Trail>,
     roles: HashMap<InstanceId, String>,
     started: Option<Instant>,
+    /// The instances that crash with their next checkpoint.
+    doomed: HashMap<InstanceId, Point>,
 }
 
 #[derive(Debug)]
 pub struct Tracker {
     progress: Mutex<Progress>,
+    /// The agent saves such a role directly after each message, and no crash of its worker can come between the two.
+    stateless: BTreeSet<String>,
     /// Needs no bound: each planned crash is sent at most once.
     crashed: mpsc::UnboundedSender<Point>,
 }
 
 impl Tracker {
     /// Also returns the crashes as they happen.
-    pub fn new() -> (Arc<Self>, mpsc::UnboundedReceiver<Point>) {
+    pub fn new(app: &AppFile) -> (Arc<Self>, mpsc::UnboundedReceiver<Point>) {
         let (crashed, receiver) = mpsc::unbounded_channel();
-        (Arc::new(Tracker { progress: Mutex::default(), crashed }), receiver)
+        let workers = app.json_lines_workers().into_iter();
+        let stateless = workers.filter(|(_, spec)| spec.mode() == Mode::Stateless).map(|(role, _)| role).collect();
+        (Arc::new(Tracker { progress: Mutex::default(), stateless, crashed }), receiver)
     }
 
     /// Forgets the previous session, and follows one that has yet to start.
@@ -90,19 +98,28 @@ impl Tracker {
         let mut guard = self.progress();
         let progress = &mut *guard;
         let Some(role) = progress.roles.get(&instance).filter(|_| !progress.has_reached_limit) else { return false };
+        let is_saved_next = message.is_some() && self.stateless.contains(declared_name(role));
         let trail = progress.trails.entry(role.clone()).or_default();
         trail.events += 1;
         trail.elapsed = progress.started.map(|started| started.elapsed()).unwrap_or_default();
         trail.messages.extend(message.filter(|_| progress.records_messages));
         let point = Point { role: role.clone(), events: trail.events };
         progress.has_reached_limit = progress.limit.as_ref() == Some(&point);
-        let is_fatal = progress.crashes.contains(&point);
-        if is_fatal {
-            progress.crashes.retain(|crash| *crash != point);
-            // The receiver is optional.
-            drop(self.crashed.send(point));
+        if progress.crashes.contains(&point) {
+            progress.doomed.entry(instance).or_insert(point);
+            if is_saved_next {
+                return false;
+            }
         }
-        is_fatal
+        self.crash_doomed(progress, instance)
+    }
+
+    fn crash_doomed(&self, progress: &mut Progress, instance: InstanceId) -> bool {
+        let Some(point) = progress.doomed.remove(&instance) else { return false };
+        progress.crashes.retain(|crash| *crash != point);
+        // The receiver is optional.
+        drop(self.crashed.send(point));
+        true
     }
 
     fn start(&self, instance: InstanceId, session: &str, role: &str) {
@@ -125,6 +142,7 @@ impl Probe for Tracker {
         match &frame.header {
             FromWorker::Send { to, label, .. } => self.count(frame.instance, Some(message(true, to, label, frame))),
             FromWorker::Complete { .. } => self.count(frame.instance, None),
+            FromWorker::Checkpoint { .. } => self.crash_doomed(&mut self.progress(), frame.instance),
             _ => false,
         }
     }

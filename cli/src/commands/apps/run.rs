@@ -62,7 +62,7 @@ pub(crate) fn run(args: &Run, global: &Global, output: &Output) -> Result<ExitCo
         for crash in &args.crash {
             check_role(&roles_with_code(&revision)?, "--crash", &crash.role)?;
         }
-        let (tracker, crashed) = Tracker::new();
+        let (tracker, crashed) = Tracker::new(&app);
         drop(tracker.follow(&id, args.crash.clone()));
         let is_tracked = !args.crash.is_empty() || deployment_file.is_some();
         let config = SiteConfig {

@@ -50,6 +50,9 @@ pub(super) struct Keyed<'a, T> {
     started_at_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     generation: Option<u64>,
+    /// The status with which a command has stopped waiting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outcome: Option<&'static str>,
     #[serde(flatten)]
     view: T,
 }
@@ -57,14 +60,21 @@ pub(super) struct Keyed<'a, T> {
 impl<'a, T> Keyed<'a, T> {
     pub(super) fn new(of: &'a v1::AppSession, view: T) -> Self {
         let phase = status_name(of.status());
-        Keyed { session: &of.id, protocol: &of.app, phase, started_at_ms: of.started_ms, generation: None, view }
+        let generation = Some(of.generation).filter(|generation| *generation > 0);
+        let started_at_ms = of.started_ms;
+        Keyed { session: &of.id, protocol: &of.app, phase, started_at_ms, generation, outcome: None, view }
+    }
+
+    pub(super) fn concluded(of: &'a v1::AppSession, view: T) -> Self {
+        Keyed { outcome: Some(status_name(of.status())), ..Keyed::new(of, view) }
     }
 }
 
 /// Prints the result of a session that has finished or paused, or the reason why it has none.
 pub(super) fn conclude(session: &v1::AppSession, output: &Output) -> Result<ExitCode> {
     if session.status() == v1::AppStatus::Completed || !output.is_text() {
-        output.value(&Keyed::new(session, views::Session::of(session)), |_| text::value(session.result.as_ref()))?;
+        let view = Keyed::concluded(session, views::Session::of(session));
+        output.value(&view, |_| text::value(session.result.as_ref()))?;
     }
     Ok(exit_status(session, output))
 }
@@ -228,8 +238,7 @@ async fn run_on_one(command: &Session, client: &Client, output: &Output) -> Resu
         }
         Session::Show { .. } => {
             let session = details().await?;
-            let generation = Some(summary.generation).filter(|generation| *generation > 0);
-            let keyed = Keyed { generation, ..Keyed::new(&session, views::Session::of(&session)) };
+            let keyed = Keyed::new(&session, views::Session::of(&session));
             output.value(&keyed, |_| text::session(&session, output))?;
             feeds::replay_warnings(client, id, output).await?;
         }

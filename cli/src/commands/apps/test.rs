@@ -57,10 +57,11 @@ async fn test_workers(args: &Test, global: &Global, output: &Output) -> Result<E
         roles = vec![role.clone()];
     }
     let mut interrupts = Interrupts::new()?;
-    let (tracker, _) = Tracker::new();
+    let (tracker, _) = Tracker::new(&app);
     let defaults = SiteConfig::new(data.path().to_owned(), &global.log);
-    // Worker logs would repeat in every run.
-    let config = SiteConfig { worker_logs: workers::silence(), probe: Some(tracker.clone()), ..defaults };
+    // Worker logs would repeat in every run, and a lease that expires on a busy machine would add crashes.
+    let node_flags = vec!["--lease-ttl=10m".to_owned()];
+    let config = SiteConfig { worker_logs: workers::silence(), node_flags, probe: Some(tracker.clone()), ..defaults };
     let site = LocalSite::start(config).await?;
     let test = async {
         let harness = Harness { options: &options, client: embedded::client(&site, global)?, tracker: &tracker };

@@ -121,11 +121,20 @@ fn text_output_reports_the_crash_and_its_recovery() {
     let output = finish(&mut crawl.command("index.json", &["--crash", "F1@20", "--kill-leader", "--color", "never"]));
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}");
-    for wanted in ["worker of F1 killed at 20 events", "the leader, killed", "(restarted: F1; unaffected: M, "] {
+    for wanted in
+        ["worker of F1 killed at 20 events", "the leader, killed", "(restarted: F1; unaffected: M, ", "completed"]
+    {
         assert!(text.contains(wanted), "`{wanted}` is missing in\n{text}");
     }
     assert!(!text.contains('\u{1b}'), "colour is off");
     assert!(!text.contains("warning:"), "the demo runs without a warning: {text}");
+}
+
+#[test]
+fn the_crash_of_a_stateless_role_after_a_send_spares_its_peers() {
+    let file = example("calculator/calculator.toml");
+    let summary = last_json(&finish(rekindle(["run", "--crash", "K@2", "-o", "json"]).arg(file)));
+    assert_eq!(names(&summary["recoveries"][0]["restarted"]), ["K"], "{summary}");
 }
 
 #[test]

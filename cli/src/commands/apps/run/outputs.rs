@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use rekindle_console::apps::millis;
-use rekindle_console::apps::views::{self, status_name};
+use rekindle_console::apps::views;
 use rekindle_console::terminal::output::{Output, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_local::tracker::Tracker;
 use rekindle_proto::v1;
 use serde::{Deserialize, Serialize};
@@ -47,12 +48,14 @@ impl Outputs {
         struct Summary<'a> {
             #[serde(flatten)]
             session: views::Session<'a>,
-            outcome: &'static str,
             /// Empty unless the session has completed.
             done: BTreeMap<String, Done>,
             outputs: Vec<Emitted>,
         }
         if output.is_text() {
+            if session.status() == v1::AppStatus::Completed {
+                say(&format!("session {} completed", shown(&session.id)));
+            }
             return Ok(());
         }
         let trails = std::mem::take(&mut tracker.progress().trails);
@@ -61,8 +64,7 @@ impl Outputs {
             let trail = trails.get(&role.name).cloned().unwrap_or_default();
             (role.name.clone(), Done { events: trail.events, after_ms: millis(trail.elapsed) })
         });
-        let outcome = status_name(session.status());
-        let summary = Summary { session: views::Session::of(session), outcome, done: done.collect(), outputs: self.0 };
-        output.value(&Keyed::new(session, summary), |_| String::new())
+        let summary = Summary { session: views::Session::of(session), done: done.collect(), outputs: self.0 };
+        output.value(&Keyed::concluded(session, summary), |_| String::new())
     }
 }
