@@ -2,9 +2,10 @@
 
 mod config;
 mod health;
+mod leases;
 mod logs;
 mod members;
-pub(crate) mod monitoring;
+mod monitoring;
 mod node_ends;
 mod observing;
 mod operating;

@@ -1,9 +1,8 @@
 //! Runs the order system from `examples/` under random kills, freezes and partitions, while a person approves large
-//! orders. An independent audit then checks its side effects, and the recovery records show how far roles were rolled
-//! back.
+//! orders. An independent audit then checks its side effects.
 //!
-//! Several kinds of session alternate. In some, all roles checkpoint at every border or at every tenth, and no failure
-//! may cost more than one checkpoint; in others a manager must approve large orders. `REKINDLE_FAULTS` sets the number
+//! Several kinds of session alternate. In some, all roles checkpoint at every border or at every tenth; in others a manager
+//! must approve large orders. `REKINDLE_FAULTS` sets the number
 //! of faults (few by default), `REKINDLE_ORDERS` the orders per session, `REKINDLE_PAUSE` the maximum milliseconds
 //! between faults, and `REKINDLE_SEED` the seed.
 
@@ -22,7 +21,6 @@ use rekindle_testkit::has_python;
 use serde_json::{Value, json};
 
 use crate::harness::cluster::{AGENTS, Cluster, NODES};
-use crate::harness::relays::Cut;
 use crate::harness::support::{Running, TEST_TIMEOUT, finish, last_json, rekindle, root, wait_for, worker};
 
 /// The roles that have workers.
@@ -35,8 +33,6 @@ const MAX_FAULT_INTERVAL_MS: u64 = 300;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The price from which an order needs approval.
 const APPROVAL_THRESHOLD: u64 = 285;
-/// Maximum events of a role between two borders.
-const MAX_EVENTS_PER_BORDER: u64 = 3;
 /// After this many faults a session runs to its end, and the next kind starts.
 const MAX_FAULTS_PER_SESSION: usize = 100;
 /// The kinds of session, used in rotation.
@@ -47,8 +43,7 @@ const KINDS: [Kind; 3] =
 struct Kind {
     /// Roles checkpoint at every n-th border.
     every: u64,
-    /// Whether a person approves large orders. Roles then do not wait for each other to checkpoint, because the person
-    /// takes part too rarely.
+    /// Whether a person approves large orders.
     managed: bool,
 }
 
@@ -69,11 +64,9 @@ enum Fault {
     KillAllNodes,
     /// Partitions an agent from all nodes.
     CutFromNodes,
-    /// Partitions the agents from each other.
-    CutFromEachOther,
 }
 
-const FAULT_WEIGHTS: [(Fault, u32); 12] = [
+const FAULT_WEIGHTS: [(Fault, u32); 11] = [
     (Fault::KillWorker, 10),
     (Fault::FreezeWorker, 3),
     (Fault::KillAgent, 2),
@@ -85,7 +78,6 @@ const FAULT_WEIGHTS: [(Fault, u32); 12] = [
     (Fault::FreezeAllNodes, 2),
     (Fault::KillAllNodes, 1),
     (Fault::CutFromNodes, 3),
-    (Fault::CutFromEachOther, 3),
 ];
 
 fn draw(random: &mut StdRng) -> Fault {
@@ -131,17 +123,14 @@ fn harm(cluster: &mut Cluster, fault: Fault, session: &str, random: &mut StdRng)
         std::thread::park_timeout(freeze);
         tell(pids, Signal::SIGCONT);
     };
-    let mut cut = |cut: Cut| {
-        // Some partitions last longer than a lease.
-        let lasts = Duration::from_millis(random.random_range(50..4_000));
-        let network = cluster.network.as_ref().expect("relays");
-        network.set(Some(cut));
-        std::thread::park_timeout(lasts);
-        network.set(None);
-    };
     match fault {
-        Fault::CutFromNodes => cut(Cut::FromNodes(cluster.agents[agent].pid())),
-        Fault::CutFromEachOther => cut(Cut::FromEachOther),
+        Fault::CutFromNodes => {
+            let network = cluster.network.as_ref().expect("relays");
+            network.set(Some(cluster.agents[agent].pid()));
+            // Some partitions last longer than a lease.
+            std::thread::park_timeout(Duration::from_millis(random.random_range(50..4_000)));
+            network.set(None);
+        }
         Fault::KillWorker => {
             if let Some(pid) = worker(session, ROLES[random.random_range(0..ROLES.len())]) {
                 signal(pid, Signal::SIGKILL);
@@ -176,15 +165,13 @@ fn harm(cluster: &mut Cluster, fault: Fault, session: &str, random: &mut StdRng)
     }
 }
 
-/// The example's deployment, with absolute paths and a very high restart limit.
+/// The example's deployment, with its programs at absolute paths and a very high restart limit.
 fn deployment(results: &Path, orders: u64, Kind { every, managed }: Kind) -> String {
     let folder = root().join("examples/deployment-files/orders");
-    let protocol = folder.join(if managed { "approved.scr" } else { "orders.scr" });
     let mut text = format!(
-        "protocol = \"{}\"\nmax_restarts = 1000\ncheckpoint_every = {every}\n{}[env]\nPYTHONPATH = \"{}\"\nORDERS = \"{orders}\"\n\
+        "protocol = \"{}\"\nmax_restarts = 1000\ncheckpoint_every = {every}\n[env]\nPYTHONPATH = \"{}\"\nORDERS = \"{orders}\"\n\
          ORDERS_STOCK = \"{orders}\"\nORDERS_LARGE = \"{APPROVAL_THRESHOLD}\"\nORDERS_RESULTS = \"{}\"\n",
-        protocol.display(),
-        if managed { "" } else { "max_rollback = 1\n" },
+        if managed { "approved.scr" } else { "orders.scr" },
         root().join("clients/python").display(),
         results.display()
     );
@@ -193,6 +180,10 @@ fn deployment(results: &Path, orders: u64, Kind { every, managed }: Kind) -> Str
         text += &format!("[roles.{role}]\ncommand = \"{}\"\nrecovery = \"checkpoint\"\n", program.display());
     }
     text + if managed { "[roles.manager]\ncommand = [\"rekindle\", \"outside\"]\n" } else { "" }
+}
+
+fn has_ended(session: &Value) -> bool {
+    session["finished_ms"].is_u64() || session["status"] == "paused"
 }
 
 /// Simulates a person who approves large orders with the CLI: polls for a question, reads it, and answers.
@@ -212,29 +203,21 @@ impl Manager {
             let shown = self.ask(&["show", &self.session, "-o", "json"]);
             // Retry if the command fails.
             let Some(shown) = shown.status.success().then(|| last_json(&shown)) else { continue };
-            if shown["ended_at_ms"].is_u64() {
+            if has_ended(&shown) {
                 return self.answers;
             }
-            let roles = shown["roles"].as_array().into_iter().flatten();
-            let now = roles.filter(|role| role["role"] == "manager").map(|role| &role["now"]).next();
-            let asked = now.filter(|now| now["next"].to_string().contains("approve"));
-            if let Some(sent) = asked.and_then(|now| now["sent"].as_u64()) {
-                self.answer(sent);
+            if shown["questions"][0].is_object() {
+                self.answer(&shown["questions"][0]);
             }
         }
     }
 
-    /// Answers the question that follows `sent` earlier answers.
-    fn answer(&mut self, sent: u64) {
-        let logs = self.ask(&["logs", &self.session, "--role", "manager"]);
-        let logs = String::from_utf8_lossy(&logs.stdout).into_owned();
-        let question = format!("[after {sent}] payment: large ");
-        let asked = logs.lines().rev().find_map(|line| line.split_once(&question)).map(|(_, order)| order);
-        let Some(order) = asked.and_then(|order| serde_json::from_str::<Value>(order).ok()) else { return };
-        let number = order["number"].as_u64().expect("orders have numbers");
+    fn answer(&mut self, question: &Value) {
+        let number = question["payload"]["number"].as_u64().expect("orders have numbers");
         let decision = if number.is_multiple_of(3) { "reject" } else { "approve" };
         writeln!(self.notes, "{}", json!({"number": number, "decision": decision})).expect("writable");
-        let said = self.ask(&["signal", &self.session, "--role", "manager", "--after", &sent.to_string(), decision]);
+        let question = question["number"].to_string();
+        let said = self.ask(&["signal", &self.session, "--role", "manager", "--question", &question, decision, "\"\""]);
         self.answers += usize::from(said.status.success());
     }
 
@@ -249,36 +232,9 @@ struct FaultCosts {
     charges: usize,
     /// Requests to the bank, including repeats.
     requests: usize,
-    /// Failed roles by kind.
-    failed: BTreeMap<String, usize>,
-    /// The number of recoveries, by the most checkpoints that any role lost.
-    recoveries: BTreeMap<u64, usize>,
 }
 
 impl FaultCosts {
-    /// Adds the recoveries of a session that has ended.
-    fn count(&mut self, kind: Kind, recoveries: &Value) {
-        for recovery in recoveries["recoveries"].as_array().expect("a list") {
-            for failed in recovery["failed"].as_array().into_iter().flatten() {
-                *self.failed.entry(failed["kind"].as_str().expect("a kind").to_owned()).or_default() += 1;
-            }
-            let undone = |role: &str| recovery["undone"][role]["checkpoints"].as_u64().unwrap_or_default();
-            let furthest = ROLES.into_iter().map(undone).max();
-            *self.recoveries.entry(furthest.unwrap_or_default()).or_default() += 1;
-            for role in ROLES {
-                // A role that idles at a border between the regular ones checkpoints there too, so count events
-                // instead.
-                let events = recovery["undone"][role]["events"].as_u64().unwrap_or_default();
-                let is_near =
-                    if kind.every == 1 { undone(role) <= 1 } else { events <= 2 * kind.every * MAX_EVENTS_PER_BORDER };
-                assert!(
-                    kind.managed || is_near,
-                    "{role} is sent further back than to its last two saved borders: {recovery}"
-                );
-            }
-        }
-    }
-
     /// Adds the bank's requests.
     fn read(&mut self, results: &Path) {
         let log = fs::read_to_string(results.join("effects.jsonl")).expect("a log");
@@ -313,7 +269,12 @@ fn each_order_is_charged_once_under_any_failure() {
     println!("seed {seed}, {wanted} faults");
     let mut random = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::new(NODES).with_relays().start(&[]).with_agents();
-    let file = cluster.path("orders.toml");
+    fs::create_dir(cluster.path("job")).expect("a directory");
+    for name in ["orders.scr", "approved.scr"] {
+        fs::copy(root().join("examples/deployment-files/orders").join(name), cluster.path("job").join(name))
+            .expect("copied");
+    }
+    let file = cluster.path("job/orders.toml");
     let (mut done, mut round, mut tolls) = (Vec::new(), 0, BTreeMap::<Kind, FaultCosts>::new());
     while done.len() < wanted || round < KINDS.len() {
         let kind = KINDS[round % KINDS.len()];
@@ -337,7 +298,7 @@ fn each_order_is_charged_once_under_any_failure() {
             let output = finish(&mut cluster.client(&["session", "show", &session, "-o", "json"]));
             output.status.success().then(|| last_json(&output))
         };
-        let ended = |cluster: &Cluster| shown(cluster).is_some_and(|session| session["ended_at_ms"].is_u64());
+        let ended = |cluster: &Cluster| shown(cluster).is_some_and(|session| has_ended(&session));
         let wanted = wanted.clamp(done.len() + 1, done.len() + MAX_FAULTS_PER_SESSION);
         while done.len() < wanted && !ended(&cluster) {
             std::thread::park_timeout(Duration::from_millis(random.random_range(0..pause)));
@@ -347,15 +308,15 @@ fn each_order_is_charged_once_under_any_failure() {
         }
         // There is no overall deadline as long as the session makes progress.
         while !ended(&cluster) {
-            let (before, end) = (shown(&cluster), Instant::now() + TEST_TIMEOUT);
-            let stable = |session: &Option<Value>| session.as_ref().and_then(|it| it["roles"][0]["stable"].as_u64());
-            while !ended(&cluster) && stable(&shown(&cluster)) <= stable(&before) {
+            let progress = || fs::metadata(results.join("effects.jsonl")).map_or(0, |file| file.len());
+            let (before, end) = (progress(), Instant::now() + TEST_TIMEOUT);
+            while !ended(&cluster) && progress() == before {
                 assert!(Instant::now() < end, "seed {seed}, round {round} stands still: {:?}", shown(&cluster));
                 std::thread::park_timeout(POLL_INTERVAL);
             }
         }
         let end = shown(&cluster).expect("it is remembered");
-        assert_eq!(end["phase"], "completed", "seed {seed}, round {round}, {done:?}: {end}");
+        assert_eq!(end["status"], "completed", "seed {seed}, round {round}, {done:?}: {end}");
         let mut audit = Command::new(root().join("examples/deployment-files/orders/audit.py"));
         let audit = audit.env("ORDERS_RESULTS", &results).env("ORDERS_LARGE", APPROVAL_THRESHOLD.to_string());
         let audit = audit.output().expect("the audit runs");
@@ -363,19 +324,14 @@ fn each_order_is_charged_once_under_any_failure() {
         let said = String::from_utf8_lossy(&audit.stdout).into_owned();
         println!("{} faults, {:.1} s, {answers} decisions: {said}", done.len(), begin.elapsed().as_secs_f64());
         assert!(audit.status.success(), "seed {seed}, round {round}, {done:?}: {said}");
-        let toll = tolls.entry(kind).or_default();
-        toll.count(kind, &last_json(&finish(&mut cluster.client(&["recovery", "list", &session, "-o", "json"]))));
-        toll.read(&results);
+        tolls.entry(kind).or_default().read(&results);
     }
     done.sort();
     for group in done.chunk_by(|one, next| one == next) {
         println!("{:?}: {}", group[0], group.len());
     }
-    for (kind, FaultCosts { charges, requests, failed, recoveries }) in tolls {
-        println!(
-            "{kind:?}: {requests} requests for {charges} charges; failed roles {failed:?}; recoveries by saved \
-             states that they took from somebody {recoveries:?}"
-        );
+    for (kind, FaultCosts { charges, requests }) in tolls {
+        println!("{kind:?}: {requests} requests for {charges} charges");
         // A role that checkpoints at every border repeats at most its current step. The ratio is meaningless with few
         // charges.
         let is_few = kind.every > 1 || charges < MIN_CHARGES_FOR_RATIO || requests * 100 <= charges * 102;

@@ -5,7 +5,6 @@
 //! machine's timing. `REKINDLE_ROUNDS` sets the number of rounds of the long test.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,11 +15,11 @@ use rekindle_proto::v1;
 use rekindle_rpc::{Client, find_leader};
 use tokio::task::JoinSet;
 
-use crate::harness::cluster::{Cluster, NODES, ping, until};
+use crate::harness::cluster::{Cluster, NODES, ping, ping_session, until};
 use crate::harness::support::TEST_TIMEOUT;
 
 const WRITERS: usize = 4;
-/// Sessions per round, chosen so that all rounds fit within the cluster's limits.
+/// Sessions per round. They stay queued, because there are no agents.
 const SESSIONS: usize = 60;
 
 #[test]
@@ -51,10 +50,10 @@ fn absences(absences: &[Duration]) {
     let mut dice = dice();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let mut site = Cluster::new(NODES).start(&[]);
-    let protocol = runtime.block_on(site.rpc().register_protocol(ping())).expect("registered");
+    runtime.block_on(site.rpc().deploy(ping())).expect("deployed");
     let mut took = Vec::new();
     for (round, absence) in (1..).zip(absences) {
-        took.push(runtime.block_on(site.absence(round, *absence, &protocol, &mut dice)));
+        took.push(runtime.block_on(site.absence(round, *absence, &mut dice)));
         println!("away for {absence:?}: an answer after {:?}", took[took.len() - 1]);
     }
     took.sort();
@@ -71,21 +70,20 @@ fn rounds(count: u32) {
     let mut dice = dice();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let mut site = Cluster::new(NODES).start(&[]);
-    let protocol = runtime.block_on(site.rpc().register_protocol(ping())).expect("registered");
+    runtime.block_on(site.rpc().deploy(ping())).expect("deployed");
     for round in 1..=count {
-        runtime.block_on(site.round(round, &protocol, &mut dice));
+        runtime.block_on(site.round(round, &mut dice));
     }
 }
 
 impl Cluster {
     /// Kills the leader or all nodes during writes, then checks what survived.
-    async fn round(&mut self, round: u32, protocol: &str, dice: &mut StdRng) {
+    async fn round(&mut self, round: u32, dice: &mut StdRng) {
         let leader = find_leader(&self.endpoints, TEST_TIMEOUT).await.expect("a leader").node_id;
         let leader = usize::try_from(leader).expect("a node") - 1;
         let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
-        let mut writers: JoinSet<()> = (0..WRITERS)
-            .map(|writer| write(self.rpc(), round, writer, protocol.to_owned(), Arc::clone(&acknowledged)))
-            .collect();
+        let mut writers: JoinSet<()> =
+            (0..WRITERS).map(|writer| write(self.rpc(), round, writer, Arc::clone(&acknowledged))).collect();
         // Wait until some commands are committed and others are in flight.
         let some = dice.random_range(1..SESSIONS / 3);
         until("writers to have written", async || acknowledged.lock().expect("no panic").len() >= some).await;
@@ -111,11 +109,10 @@ impl Cluster {
     }
 
     /// Takes a majority down for a while. Returns how long the cluster then takes to respond.
-    async fn absence(&mut self, round: u32, absence: Duration, protocol: &str, dice: &mut StdRng) -> Duration {
+    async fn absence(&mut self, round: u32, absence: Duration, dice: &mut StdRng) -> Duration {
         let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
-        let mut writers: JoinSet<()> = (0..WRITERS)
-            .map(|writer| write(self.rpc(), round, writer, protocol.to_owned(), Arc::clone(&acknowledged)))
-            .collect();
+        let mut writers: JoinSet<()> =
+            (0..WRITERS).map(|writer| write(self.rpc(), round, writer, Arc::clone(&acknowledged))).collect();
         until("writers to have written", async || !acknowledged.lock().expect("no panic").is_empty()).await;
         let mut away: Vec<usize> = (0..NODES).collect();
         away.shuffle(dice);
@@ -162,56 +159,26 @@ impl Cluster {
         .await;
     }
 
-    /// Checks that all acknowledged sessions exist, then cancels them to make room for the next round.
+    /// Checks that all acknowledged sessions exist, then terminates them.
     async fn all_are_there(&self, round: u32, acknowledged: &BTreeSet<String>) {
         let client = self.rpc();
-        let present = client.list_sessions(false).await.expect("a list");
-        let present: BTreeSet<String> = present.into_iter().map(|session| session.session).collect();
+        let filter = v1::AppListRequest { search: format!("r{round}-"), ..Default::default() };
+        let page = client.list_app_sessions(filter).await.expect("a list");
+        let present: BTreeSet<String> = page.sessions.into_iter().map(|session| session.id).collect();
         let lost: Vec<&String> = acknowledged.difference(&present).collect();
         assert!(lost.is_empty(), "round {round}: acknowledged and gone: {lost:?}");
-        for session in present.iter().filter(|session| session.starts_with(&format!("r{round}-"))) {
-            let request = v1::CancelSessionRequest { session: session.clone(), ..Default::default() };
-            client.cancel_session(request).await.expect("cancelled");
+        for id in present {
+            let request = v1::AppControlRequest { id, action: v1::AppAction::Terminate.into(), ..Default::default() };
+            client.control_app_session(request).await.expect("terminated");
         }
     }
 }
 
 /// Starts sessions one after another, regardless of node failures.
-async fn write(
-    client: Client,
-    round: u32,
-    writer: usize,
-    protocol: String,
-    acknowledged: Arc<Mutex<BTreeSet<String>>>,
-) {
+async fn write(client: Client, round: u32, writer: usize, acknowledged: Arc<Mutex<BTreeSet<String>>>) {
     for number in 0..SESSIONS / WRITERS {
         let session = format!("r{round}-w{writer}-{number}");
-        client.start_session(start(&session, &protocol)).await.expect("started, if not at once");
+        client.start_app_session(ping_session(&session)).await.expect("started, if not at once");
         acknowledged.lock().expect("no panic").insert(session);
-    }
-}
-
-/// A session that stays waiting, because there are no agents.
-fn start(session: &str, protocol: &str) -> v1::StartSessionRequest {
-    let role = |role: &str| v1::RoleSpec {
-        role: role.into(),
-        mode: v1::Mode::Restart.into(),
-        command: vec!["true".into()],
-        ..Default::default()
-    };
-    let spec = v1::SessionSpec {
-        retention: v1::Retention::Retained.into(),
-        roles: vec![role("A"), role("B")],
-        max_restarts: 3,
-        window_ms: 60_000,
-        checkpoint_every: 1,
-        folder: Path::new("/").display().to_string(),
-        ..Default::default()
-    };
-    v1::StartSessionRequest {
-        session: session.to_owned(),
-        protocol_id: protocol.to_owned(),
-        spec: Some(spec),
-        ..Default::default()
     }
 }

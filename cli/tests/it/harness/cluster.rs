@@ -13,7 +13,7 @@ use rekindle_testkit::reserve_address;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::harness::relays::{Network, RelayTarget};
+use crate::harness::relays::Network;
 use crate::harness::support::{Running, TEST_TIMEOUT, finish, last_json, rekindle, wait_for};
 
 pub(crate) const NODES: usize = 3;
@@ -25,7 +25,7 @@ pub(crate) struct Cluster {
     pub(crate) agents: Vec<Running>,
     pub(crate) nodes: Vec<Running>,
     pub(crate) endpoints: Vec<String>,
-    /// The relays in front of all processes, if the cluster can be partitioned.
+    /// The relays in front of the nodes, if the cluster can be partitioned.
     pub(crate) network: Option<Network>,
     listening: Vec<SocketAddr>,
     node_flags: Vec<String>,
@@ -52,8 +52,7 @@ impl Cluster {
 
     pub(crate) fn with_relays(mut self) -> Self {
         let network = self.network.insert(Network::default());
-        self.endpoints =
-            self.listening.iter().map(|node| network.relay(RelayTarget::Node, *node).to_string()).collect();
+        self.endpoints = self.listening.iter().map(|node| network.relay(*node).to_string()).collect();
         self
     }
 
@@ -99,9 +98,6 @@ impl Cluster {
     pub(crate) fn agent_with(&self, name: &str, flags: &[&str]) -> Running {
         let listen = reserve_address();
         let mut command = self.client(&["agent", "start", "--name", name, "--listen", &listen.to_string()]);
-        if let Some(network) = &self.network {
-            command.args(["--advertise", &network.relay(RelayTarget::Agent, listen).to_string()]);
-        }
         self.spawn(name, command.args(flags))
     }
 
@@ -214,8 +210,18 @@ pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) 
     }
 }
 
-pub(crate) fn ping() -> v1::RegisterProtocolRequest {
-    let text = "module Ping;\nglobal protocol Ping(role A, role B) {\n  ping() from A to B;\n}\n".to_owned();
-    let sources = vec![v1::Source { path: "Ping.scr".to_owned(), text }];
-    v1::RegisterProtocolRequest { sources, main: "Ping.scr".to_owned(), ..Default::default() }
+/// An app of two roles, whose workers do not exist.
+pub(crate) fn ping() -> v1::DeployRequest {
+    let protocol = "module Ping;\nglobal protocol Ping(role A, role B) {\n  ping() from A to B;\n}\n";
+    v1::DeployRequest {
+        manifest: r#"{"name": "ping", "protocol": "Ping.scr", "command": ["worker"]}"#.to_owned(),
+        sources: [("Ping.scr".to_owned(), protocol.to_owned())].into(),
+        directory: "/app".to_owned(),
+        ..Default::default()
+    }
+}
+
+/// The request that starts a session of [`ping`].
+pub(crate) fn ping_session(id: &str) -> v1::AppStartRequest {
+    v1::AppStartRequest { app: "ping".to_owned(), id: id.to_owned(), ..Default::default() }
 }

@@ -1,4 +1,4 @@
-//! TCP relays in front of nodes and agents that simulate partitions. Traffic is held back until the partition heals, as
+//! TCP relays in front of nodes, which cut an agent off from them. Traffic is held back until the partition heals, as
 //! with packet loss.
 
 use std::fs;
@@ -9,86 +9,66 @@ use std::thread;
 
 use nix::unistd::Pid;
 
-/// The kind of process behind a relay.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RelayTarget {
-    Node,
-    Agent,
-}
-
-/// A partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cut {
-    /// This agent cannot reach any node.
-    FromNodes(Pid),
-    /// Agents cannot reach each other.
-    FromEachOther,
-}
-
 #[derive(Clone, Default)]
 pub(crate) struct Network(Arc<(Mutex<State>, Condvar)>);
 
-/// The current partition, if any, and its sequence number.
+/// The agent that is cut off, if any, and the sequence number of that partition.
 #[derive(Clone, Copy, Default)]
 struct State {
-    cut: Option<Cut>,
+    cut: Option<Pid>,
     number: u64,
 }
 
 impl Network {
     /// Starts a relay to `to` for the rest of the test, and returns its address.
-    pub(crate) fn relay(&self, behind: RelayTarget, to: SocketAddr) -> SocketAddr {
+    pub(crate) fn relay(&self, to: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let network = self.clone();
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 let network = network.clone();
-                thread::spawn(move || network.carry(behind, &client, to));
+                thread::spawn(move || network.carry(&client, to));
             }
         });
         address
     }
 
     /// Relays a connection until it closes.
-    fn carry(&self, behind: RelayTarget, client: &TcpStream, to: SocketAddr) {
+    fn carry(&self, client: &TcpStream, to: SocketAddr) {
         let Ok(from) = client.peer_addr() else { return };
         // If nothing is listening, the client sees its connection close.
         let Ok(server) = TcpStream::connect(to) else { return };
         drop((client.set_nodelay(true), server.set_nodelay(true)));
         thread::scope(|scope| {
-            scope.spawn(|| self.copy(behind, from.port(), client, &server));
-            self.copy(behind, from.port(), &server, client);
+            scope.spawn(|| self.copy(from.port(), client, &server));
+            self.copy(from.port(), &server, client);
         });
     }
 
-    fn copy(&self, behind: RelayTarget, port: u16, mut from: &TcpStream, mut to: &TcpStream) {
+    fn copy(&self, port: u16, mut from: &TcpStream, mut to: &TcpStream) {
         let mut buffer = vec![0; 64 << 10];
         let mut unhurt = 0;
         while let Ok(count @ 1..) = from.read(&mut buffer) {
-            self.pass(behind, port, &mut unhurt);
+            self.pass(port, &mut unhurt);
             if to.write_all(&buffer[..count]).is_err() {
                 break;
             }
         }
         // A partition also hides a process's exit.
-        self.pass(behind, port, &mut unhurt);
+        self.pass(port, &mut unhurt);
         // One of them may be closed already.
         drop((from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both)));
     }
 
     /// Blocks while the connection from `port` is partitioned. `unhurt` caches the last partition that did not affect
     /// it.
-    fn pass(&self, behind: RelayTarget, port: u16, unhurt: &mut u64) {
+    fn pass(&self, port: u16, unhurt: &mut u64) {
         loop {
             let State { cut, number } = *self.state();
             let Some(cut) = cut.filter(|_| number != *unhurt) else { return };
             // This lookup is slow, so it must not delay unaffected connections.
-            let hurts = match cut {
-                Cut::FromNodes(agent) => behind == RelayTarget::Node && has_connection(agent, port),
-                Cut::FromEachOther => behind == RelayTarget::Agent,
-            };
-            if !hurts {
+            if !has_connection(cut, port) {
                 *unhurt = number;
                 return;
             }
@@ -101,8 +81,8 @@ impl Network {
         self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets or clears the partition.
-    pub(crate) fn set(&self, cut: Option<Cut>) {
+    /// Cuts this agent off from all nodes, or ends the partition.
+    pub(crate) fn set(&self, cut: Option<Pid>) {
         let mut state = self.state();
         *state = State { cut, number: state.number + 1 };
         drop(state);

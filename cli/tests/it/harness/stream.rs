@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
 
+use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::harness::cluster::Cluster;
@@ -46,6 +48,44 @@ while :; do
 done
 "#;
 
+/// An `A` with checkpoints. It counts until the file `stop` exists.
+pub(crate) const COUNTER: &str = r#"
+read start
+hear() { while read line; do case "$line" in *'"type":"'$1*) return;; esac; done; exit 1; }
+case "$start" in *'"count":'*) number=${start##*'"count":'}; number=${number%%[!0-9]*};; *) number=0;; esac
+echo "$number" >> begins
+while [ ! -e stop ]; do
+  echo '{"type":"border"}'
+  hear border
+  case "$line" in *'"save":true'*) echo '{"type":"checkpoint","data":{"count":'$number'}}';; esac
+  number=$((number + 1))
+  echo '{"type":"send","to":"B","label":"item","payload":'$number'}'
+  echo '{"type":"receive"}'
+  hear message
+done
+echo '{"type":"send","to":"B","label":"done","payload":null}'
+"#;
+/// A `B` with checkpoints. It checks that it receives every number once, in order.
+pub(crate) const CHECKER: &str = r#"
+read start
+hear() { while read line; do case "$line" in *'"type":"'$1*) return;; esac; done; exit 1; }
+case "$start" in *'"count":'*) last=${start##*'"count":'}; last=${last%%[!0-9]*};; *) last=0;; esac
+while :; do
+  echo '{"type":"border"}'
+  hear border
+  case "$line" in *'"save":true'*) echo '{"type":"checkpoint","data":{"count":'$last'}}';; esac
+  echo '{"type":"receive"}'
+  hear message
+  case "$line" in *'"label":"done"'*) exit 0;; esac
+  number=${line##*'"payload":'}
+  number=${number%?}
+  [ "$number" = $((last + 1)) ] || exit 3
+  last=$number
+  echo "$last" >> counted
+  echo '{"type":"send","to":"A","label":"ok","payload":'$last'}'
+done
+"#;
+
 /// A node, and a directory with the job.
 pub(crate) struct Site(Cluster);
 
@@ -55,14 +95,38 @@ impl Site {
         Self::with(deployment, &A.replace("ITEMS", &ITEMS.to_string()), b)
     }
 
-    /// Starts a site with these scripts for A and B.
+    /// Starts a site with these scripts for A and B. They run in the cluster's directory, where the test finds their files.
     pub(crate) fn with(deployment: &str, a: &str, b: &str) -> Self {
         // A long lease, so that it never expires just because the machine is slow.
-        let cluster = Cluster::new(1).start(&["--lease-ttl", "10m"]);
-        for (name, text) in [("stream.scr", PROTOCOL), ("stream.toml", deployment), ("a.sh", a), ("b.sh", b)] {
-            cluster.write(name, text);
-        }
+        Self::on(Cluster::new(1).start(&["--lease-ttl", "10m"]), deployment, a, b)
+    }
+
+    /// Like [`Site::with`], on a cluster that has started.
+    pub(crate) fn on(cluster: Cluster, deployment: &str, a: &str, b: &str) -> Self {
+        fs::create_dir(cluster.path("job")).expect("a directory");
+        cluster.write("job/stream.scr", PROTOCOL);
+        cluster.write("job/stream.toml", deployment);
+        let preamble = format!("cd '{}'\necho $$ >> pids.$REKINDLE_ROLE\n", cluster.folder.path().display());
+        cluster.write("job/a.sh", &format!("{preamble}{a}"));
+        cluster.write("job/b.sh", &format!("{preamble}{b}"));
         Site(cluster)
+    }
+
+    /// The deployment file.
+    pub(crate) fn file(&self) -> PathBuf {
+        self.path("job/stream.toml")
+    }
+
+    /// The processes that have played a role, oldest first.
+    pub(crate) fn pids(&self, role: &str) -> Vec<Pid> {
+        let text = fs::read_to_string(self.path(&format!("pids.{role}"))).unwrap_or_default();
+        text.lines().filter_map(|line| line.parse().ok()).map(Pid::from_raw).collect()
+    }
+
+    /// Waits for the process of a role that follows `earlier` others.
+    pub(crate) fn worker(&self, role: &str, earlier: usize) -> Pid {
+        wait_for("a worker to start", || self.pids(role).len() > earlier);
+        self.pids(role)[earlier]
     }
 
     /// The output of `session show`.
@@ -87,9 +151,7 @@ impl Site {
 
     /// Starts a session of the deployment.
     pub(crate) fn start_session(&self, arguments: &[&str]) {
-        let file = self.path("stream.toml");
-        let file = file.to_str().expect("UTF-8");
-        let output = finish(self.client(&["session", "start", file]).args(arguments));
+        let output = finish(self.client(&["session", "start", "--timeout", "60s"]).arg(self.file()).args(arguments));
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
 
@@ -106,9 +168,9 @@ impl Site {
         let mut session = Value::Null;
         wait_for("the end of the session", || {
             session = self.session().unwrap_or_default();
-            session["phase"].as_str().is_some_and(|phase| !["running", "starting", "recovering"].contains(&phase))
+            session["finished_ms"].is_u64() || session["status"] == "paused"
         });
-        assert_eq!(session["phase"], "completed", "{session}");
+        assert_eq!(session["status"], "completed", "{session}");
         let expected: String = (1..=ITEMS).map(|number| format!("{number}\n")).collect();
         assert_eq!(fs::read_to_string(self.path("all")).expect("B has come to the end"), expected);
         session
@@ -127,10 +189,4 @@ impl DerefMut for Site {
     fn deref_mut(&mut self) -> &mut Cluster {
         &mut self.0
     }
-}
-
-/// The incarnations of A and B.
-pub(crate) fn incarnations(session: &Value) -> Vec<u64> {
-    let roles = session["roles"].as_array().expect("roles");
-    roles.iter().map(|role| role["incarnation"].as_u64().expect("a number")).collect()
 }

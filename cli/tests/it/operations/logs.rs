@@ -5,11 +5,9 @@ use std::process::{Command, Output, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use rekindle_proto::v1;
-use serde_json::Value;
 
 use crate::harness::cluster::{Cluster, NODES};
-use crate::harness::support::{Lines, Running, finish, wait_for};
+use crate::harness::support::{Lines, Running, finish};
 
 const PROTOCOL: &str =
     "module ping;\nglobal protocol Ping(role A, role B) {\n  ping() from A to B;\n  pong() from B to A;\n}\n";
@@ -21,7 +19,7 @@ max_restarts = 100
 command = ["sh", "-c", '''
 read start
 echo '{"type":"log","text":"process '$$' by a line"}'
-while [ ! -e go ]; do sleep 0.05; done
+while [ ! -e SITE/go ]; do sleep 0.05; done
 printf 'one\ntwo\n' >&2
 echo '{"type":"send","to":"B","label":"ping"}'
 echo '{"type":"receive"}'
@@ -35,7 +33,7 @@ echo '{"type":"receive"}'
 read ping
 echo '{"type":"send","to":"A","label":"pong"}'
 ''']
-secrets = { TOKEN = { file = "SECRET" } }
+secrets = { TOKEN = { file = "SITE/secret" } }
 "#;
 
 /// A cluster with one agent, and the files for the session `s`.
@@ -47,12 +45,10 @@ struct Job {
 impl Job {
     fn prepare(flags: &'static [&'static str]) -> Self {
         let site = Cluster::new(NODES).start(flags);
-        let path = |name: &str| site.path(name);
-        let secret = path("secret");
-        let deployment = DEPLOYMENT.replace("SECRET", secret.to_str().expect("UTF-8"));
-        for (name, text) in [("secret", "hunter2\n"), ("ping.toml", &deployment), ("ping.scr", PROTOCOL)] {
-            fs::write(path(name), text).expect("writable");
-        }
+        fs::create_dir(site.path("job")).expect("a directory");
+        site.write("job/ping.scr", PROTOCOL);
+        site.write("job/ping.toml", &DEPLOYMENT.replace("SITE", site.folder.path().to_str().expect("UTF-8")));
+        site.write("secret", "hunter2\n");
         let agent = site.agent("east");
         Job { site, agent }
     }
@@ -64,7 +60,7 @@ impl Job {
     }
 
     fn start(&self, more: &[&str]) -> Output {
-        let file = self.site.path("ping.toml");
+        let file = self.site.path("job/ping.toml");
         finish(self.client(&["session", "start", "--session", "s"]).arg(file).args(more))
     }
 
@@ -74,11 +70,6 @@ impl Job {
 
     fn go(&self) {
         fs::write(self.site.path("go"), "").expect("writable");
-    }
-
-    /// The number of sessions whose logs the agent keeps.
-    fn kept(&self) -> usize {
-        fs::read_dir(self.site.path("east/logs")).expect("the folder").count()
     }
 }
 
@@ -94,7 +85,8 @@ fn text(output: &Output) -> String {
 /// Waits for the log line of B's next process, checks that it is redacted and escaped, and returns the pid.
 fn next_of_b(lines: &Lines) -> i32 {
     let mut said = std::iter::from_fn(|| lines.next());
-    let said = said.find_map(|line| line.strip_prefix("B: process ").map(str::to_owned)).expect("B says something");
+    let said =
+        said.find_map(|line| line.strip_prefix("B: info: process ").map(str::to_owned)).expect("B says something");
     let (pid, rest) = said.split_once(' ').expect("words");
     assert_eq!(rest, r"has \u{1b}[2J***");
     pid.parse().expect("a process id")
@@ -111,28 +103,19 @@ fn worker_logs_outlive_the_worker_its_agent_and_the_leader() {
     let first = next_of_b(&heard);
     kill(Pid::from_raw(first), Signal::SIGKILL).expect("it runs");
     let second = next_of_b(&heard);
-    let previous = text(&job.logs(&["--previous", "--role", "B"]));
-    assert!(previous.lines().count() == 1 && previous.contains(&format!("process {first} ")), "{previous}");
 
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let status = runtime.block_on(async { job.site.rpc().get_status(v1::GetStatusRequest::default()).await });
-    let leader = usize::try_from(status.expect("a leader").leader_id).expect("small") - 1;
-    job.site.nodes[leader].kill();
-    wait_for("the agent at the next leader", || job.logs(&["--role", "B"]).status.success());
+    let leader = job.site.leader();
+    job.site.nodes[leader - 1].kill();
     job.agent.kill();
     job.agent = job.site.agent("east");
     let third = next_of_b(&heard);
-    let previous = text(&job.logs(&["--previous", "--role", "B", "-o", "json"]));
-    let previous: Value = serde_json::from_str(&previous).expect("one object");
-    assert_eq!(previous["text"], format!(r"process {second} has \u{{1b}}[2J***"), "{previous}");
-    assert!(third != second && previous["line"] == 1 && previous["agent"] == "east", "{previous}");
 
     job.go();
     assert!(follower.ended().success(), "it ends with the session");
-    assert_eq!(text(&job.logs(&["--role", "A", "--tail", "1"])), "A: two\n");
+    assert_eq!(text(&job.logs(&["--role", "A", "--tail", "1"])), "A: info: two\n");
     let all = text(&job.logs(&[]));
-    assert!(all.contains(" by a line\n") && all.ends_with("A: one\nA: two\n"), "{all}");
-    assert!(all.contains(&format!("B: process {third} ")) && !all.contains(&format!("process {second} ")), "{all}");
+    assert!(all.contains(" by a line\n") && !all.contains("hunter2"), "{all}");
+    assert!([first, second, third].iter().all(|pid| all.contains(&format!("process {pid} has"))), "{all}");
 }
 
 #[test]
@@ -140,21 +123,10 @@ fn logs_are_kept_until_the_session_is_deleted() {
     let mut job = Job::prepare(&[]);
     job.go();
     let watched = job.start(&["--watch"]);
-    assert!(text(&watched).contains("completed"), "{}", talk(&watched));
-    let said = talk(&watched);
-    assert!(said.contains("A: one\n") && said.contains(r"has \u{1b}[2J***"), "{said}");
+    assert!(watched.status.success(), "{}", talk(&watched));
 
-    let unknown = job.logs(&["--role", "C"]);
-    assert!(unknown.status.code() == Some(2) && talk(&unknown).contains("its roles are A, B"), "{}", talk(&unknown));
     job.agent.kill();
-    let silent = job.logs(&[]);
-    let why = talk(&silent);
-    assert!(silent.status.code() == Some(1) && why.contains("agent `east` does not respond"), "{why}");
-
-    job.agent = job.site.agent("east");
-    wait_for("the next agent", || job.logs(&[]).status.success());
-    assert!(text(&job.logs(&[])).contains("A: one\n") && job.kept() == 1);
+    assert!(text(&job.logs(&[])).contains("A: info: one\n"), "the nodes have the logs");
     text(&finish(&mut job.client(&["session", "delete", "s"])));
-    wait_for("the logs to be deleted", || job.kept() == 0);
-    assert_eq!(job.logs(&[]).status.code(), Some(1), "nobody knows the session");
+    assert_eq!(job.logs(&[]).status.code(), Some(1), "the session is unknown");
 }

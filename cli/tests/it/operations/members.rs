@@ -95,11 +95,11 @@ fn agents_and_clients_outlive_all_nodes_that_they_were_started_with() {
     east.kill();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = Client::connect([first]).expect("an endpoint").with_timeout(TEST_TIMEOUT);
-    runtime.block_on(client.list_sessions(false)).expect("the first node answers");
+    runtime.block_on(client.list_apps()).expect("the first node answers");
 
     assert!(cluster(second, &["remove", "1"]).status.success());
     old.ended();
-    runtime.block_on(client.list_sessions(false)).expect("the client finds the second node");
+    runtime.block_on(client.list_apps()).expect("the client finds the second node");
     wait_for("the old lease to end", || voters(second) == [2] && !is_live("east"));
     let _east = agent("east");
     wait_for("the restarted agent to find the second node", || is_live("east"));

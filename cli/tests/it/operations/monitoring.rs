@@ -9,7 +9,7 @@ use rekindle_testkit::reserve_port;
 use crate::harness::support::{Running, rekindle, wait_for};
 
 /// The status and body, or `None` if nothing is listening.
-pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
+fn get(port: u16, path: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n").ok()?;
     let mut answer = String::new();
@@ -18,7 +18,7 @@ pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
     Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
 }
 
-pub(crate) fn value(metrics: &str, name: &str) -> Option<f64> {
+fn value(metrics: &str, name: &str) -> Option<f64> {
     metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 

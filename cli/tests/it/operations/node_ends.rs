@@ -2,10 +2,14 @@
 
 use std::fs;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
+use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use rekindle_testkit::reserve_port;
 use tempfile::TempDir;
 
+use crate::harness::cluster::{ping, ping_session};
 use crate::harness::stream::Site;
 use crate::harness::support::{REKINDLE, Running, finish, rekindle, wait_for};
 
@@ -24,19 +28,18 @@ fn a_node_reports_a_full_disk_on_exit_and_at_its_next_start() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = reserve_port();
     let mut node = confined(&folder, port);
-    let protocol = folder.path().join("big.scr");
     let endpoint = format!("127.0.0.1:{port}");
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let client = Client::connect([&endpoint]).expect("an endpoint").with_timeout(Duration::from_secs(1));
     let mut number = 0;
     let mut ended = None;
     wait_for("the disk to be full", || {
         number += 1;
-        let padding = "x".repeat(100);
-        let messages: String = (0..100).map(|part| format!("m{number}_{part}_{padding}() from A to B; ")).collect();
-        let text = format!("global protocol P{number}(role A, role B) {{ {messages} }}\n");
-        fs::write(&protocol, text).expect("writable");
-        let mut register = rekindle(["protocol", "register", "--timeout", "1s", "--endpoints", &endpoint]);
-        // Ignore the result, because the node may have exited.
-        finish(register.arg(&protocol));
+        let input = v1::Payload { content_type: "text/plain".to_owned(), data: vec![b'x'; 20_000].into() };
+        let start = v1::AppStartRequest { input: Some(input), ..ping_session(&format!("s{number}")) };
+        // Ignore the results, because the node may not have started, or may have exited.
+        drop(runtime.block_on(client.deploy(ping())));
+        drop(runtime.block_on(client.start_app_session(start)));
         ended = node.0.try_wait().expect("a child");
         ended.is_some()
     });

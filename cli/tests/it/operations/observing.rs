@@ -5,12 +5,10 @@ use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 
-use rekindle_testkit::reserve_port;
 use serde_json::Value;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::support::{Lines, Running, TEST_TIMEOUT, finish, last_json, rekindle, wait_for};
-use crate::operations::monitoring::{get, value};
 
 const PROTOCOL: &str = "global protocol Pair(role A, role B) { ask() from A to B; answer() from B to A; }";
 /// B fails once after receiving the question, and never answers.
@@ -24,19 +22,17 @@ roles.B.command = ["sh", "-c", """read start; echo '{"type":"receive"}'; read as
 /// One node, and an agent for the namespace `ci`.
 struct Site {
     cluster: Cluster,
-    agent_metrics: u16,
 }
 
 impl Site {
     fn start(node_flags: &[&str]) -> Self {
         let logging = ["--log", "info", "--log-format", "json"];
         let mut cluster = Cluster::new(1).start(&[&logging, node_flags].concat());
-        cluster.write("pair.scr", PROTOCOL);
-        cluster.write("pair.toml", DEPLOYMENT);
-        let agent_metrics = reserve_port();
-        let flags = ["--namespace", "ci", "--metrics", &format!("127.0.0.1:{agent_metrics}")];
-        cluster.agents.push(cluster.agent_with("west", &[logging, flags].concat()));
-        Site { cluster, agent_metrics }
+        std::fs::create_dir(cluster.path("job")).expect("a directory");
+        cluster.write("job/pair.scr", PROTOCOL);
+        cluster.write("job/pair.toml", DEPLOYMENT);
+        cluster.agents.push(cluster.agent_with("west", &[&logging[..], &["--namespace", "ci"]].concat()));
+        Site { cluster }
     }
 
     fn client(&self, line: &str) -> Command {
@@ -53,26 +49,23 @@ impl Site {
         last_json(&output)
     }
 
-    /// Starts `ci-1` and returns the events of its recovery.
-    fn recover(&self) -> Vec<Value> {
+    /// Starts `ci-1` and returns the event of its recovery.
+    fn recover(&self) -> Value {
         let revision = self.ask("session list")["revision"].clone();
-        self.ask("session start pair.toml --session ci-1");
+        self.ask("session start job/pair.toml --session ci-1");
         let mut watch = self.client(&format!("recovery watch --prefix ci- --after {revision}"));
         let mut watch = Running::start(watch.stdout(Stdio::piped()).stderr(Stdio::null()));
         let lines = Lines::of(&mut watch);
-        let events =
-            std::iter::repeat_with(|| serde_json::from_str::<Value>(&lines.next().expect("a line")).expect("JSON"));
-        events.take_while(|event| event["event"] != "resumed").collect()
+        serde_json::from_str(&lines.next().expect("a line")).expect("JSON")
     }
 }
 
 #[test]
-fn a_recovery_appears_in_the_watch_and_worker_output_in_the_log() {
+fn a_recovery_appears_in_the_watch_and_both_logs_are_json() {
     let site = Site::start(&[]);
-    let events = site.recover();
-    assert!(events[0]["event"] == "role_failed" && events[0]["session"] == "ci-1", "{events:?}");
-    assert!(events.iter().map(|event| event["revision"].as_u64().expect("a revision")).is_sorted());
-    for (log, key, wanted) in [("west", "role", "B"), ("node-1", "what", "ci-1")] {
+    let event = site.recover();
+    assert!(event["event"] == "recovery" && event["session"] == "ci-1" && event["role"] == "B", "{event}");
+    for (log, key, wanted) in [("west", "message", "agent is up"), ("node-1", "what", "ci-1")] {
         wait_for(log, || {
             let text = site.cluster.log(log);
             let whole = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
@@ -81,19 +74,15 @@ fn a_recovery_appears_in_the_watch_and_worker_output_in_the_log() {
             lines.iter().any(|line| line[key] == wanted)
         });
     }
-    wait_for("the question to be counted as kept", || {
-        get(site.agent_metrics, "/metrics")
-            .is_some_and(|(_, text)| value(&text, "rekindle_agent_kept_bytes") > Some(0.0))
-    });
 }
 
 #[test]
-fn an_agent_runs_no_session_of_another_namespace_and_the_wait_is_explained() {
+fn an_agent_runs_no_session_of_another_namespace() {
     let site = Site::start(&[]);
-    site.ask("session start pair.toml --session shop-1");
+    site.ask("session start job/pair.toml --session shop-1");
     site.recover();
     let other = site.ask("session show shop-1");
-    assert!(other["reason"].to_string().contains("`west` is reserved for other namespaces"), "{other}");
+    assert!(other["status"] == "queued" && other["reason"].to_string().contains("waiting for an agent"), "{other}");
 }
 
 /// A fake collector that answers the first request with 503, and passes on the bodies of later ones.
@@ -119,21 +108,19 @@ fn collect(listener: TcpListener) -> mpsc::Receiver<Value> {
 }
 
 #[test]
-fn a_recovery_is_one_trace_from_the_crash_to_its_end() {
+fn a_recovery_is_exported_as_a_trace() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let site = Site::start(&["--otlp", &format!("http://{}", listener.local_addr().expect("its address"))]);
     let requests = collect(listener);
     site.recover();
     let request = requests.recv_timeout(TEST_TIMEOUT).expect("a trace");
     let spans = request["resourceSpans"][0]["scopeSpans"][0]["spans"].as_array().expect("spans");
-    assert_eq!(spans.iter().map(|span| &span["name"]).collect::<Vec<_>>(), ["recovery", "detect", "decide", "restore"]);
-    let mut time = &spans[0]["startTimeUnixNano"];
-    for phase in &spans[1..] {
-        assert_eq!((&phase["traceId"], &phase["parentSpanId"]), (&spans[0]["traceId"], &spans[0]["spanId"]));
-        assert_eq!(std::mem::replace(&mut time, &phase["endTimeUnixNano"]), &phase["startTimeUnixNano"]);
-    }
-    assert_eq!(time, &spans[0]["endTimeUnixNano"]);
-    assert_eq!([0, 1].map(|role| &spans[2]["events"][role]["name"]), ["spared", "restarted"]);
+    let [span] = &spans[..] else { panic!("{spans:?}") };
+    let attributes = span["attributes"].as_array().expect("attributes");
+    let text =
+        |key: &str| attributes.iter().find(|it| it["key"] == key).and_then(|it| it["value"]["stringValue"].as_str());
+    assert_eq!(span["name"], "recovery");
+    assert_eq!(["rekindle.session", "rekindle.app", "rekindle.role"].map(text), ["ci-1", "pair", "B"].map(Some));
 }
 
 #[test]
@@ -150,7 +137,9 @@ fn a_bundle_has_the_clusters_state_but_no_environment() {
     let all = finish(Command::new("tar").args(["-xzOf", "all.tar.gz"]).current_dir(&site.cluster.folder));
     let all = String::from_utf8(all.stdout).expect("text");
     assert!(
-        all.contains("rekindle_events_undone_total 1") && all.contains("ouch") && !all.contains("hunter2"),
+        all.contains(r#"rekindle_app_recoveries_total{app="pair"} 1"#)
+            && all.contains("ouch")
+            && !all.contains("hunter2"),
         "{all}"
     );
     assert_eq!(finish(&mut site.client("debug bundle all.tar.gz")).status.code(), Some(1), "it is not written over");

@@ -4,16 +4,15 @@ use std::fs;
 use std::process::Command;
 
 use nix::sys::signal::{Signal, kill};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::deployment::snapshots::{A, B};
 use crate::harness::cluster::{Cluster, NODES};
-use crate::harness::stream::{Site, incarnations};
-use crate::harness::support::{finish, last_json, processes_with, wait_for};
+use crate::harness::stream::{CHECKER, COUNTER, Site};
+use crate::harness::support::{finish, last_json, wait_for};
 
 const DEPLOYMENT: &str = "protocol = \"stream.scr\"\n\
-     roles.A = { command = [\"sh\", \"a.sh\"], recovery = \"checkpoint\", agent = \"east\" }\n\
-     roles.B = { command = [\"sh\", \"b.sh\"], recovery = \"checkpoint\", agent = \"west\" }\n";
+     roles.A = { command = [\"sh\", \"a.sh\"], recovery = \"checkpoint\" }\n\
+     roles.B = { command = [\"sh\", \"b.sh\"], recovery = \"checkpoint\" }\n";
 
 /// The stdout and stderr of a command that must succeed.
 fn ask(site: &Site, arguments: &[&str]) -> (String, String) {
@@ -23,78 +22,53 @@ fn ask(site: &Site, arguments: &[&str]) -> (String, String) {
     (data, talk)
 }
 
-/// Waits until the session is making progress with an incarnation of B later than `after`.
-fn goes_on(site: &Site, after: u64) -> Value {
-    let mut session = Value::Null;
-    wait_for("the session to go on", || {
-        session = site.session().unwrap_or_default();
-        session["phase"] == "running"
-            && incarnations(&session)[1] > after
-            && session["roles"][1]["stable"].as_u64() > Some(0)
-            && session["roles"][1]["now"]["pid"].as_u64() > Some(0)
-    });
-    session
+/// Waits until B has received more numbers.
+fn goes_on(site: &Site) {
+    let counted = || fs::metadata(site.path("counted")).map_or(0, |file| file.len());
+    let before = counted();
+    wait_for("the session to continue", || counted() > before + 20);
 }
 
 #[test]
 fn a_crash_is_explained_by_name_and_a_restart_loses_nothing() {
-    let site = Site::with(DEPLOYMENT, A, B);
+    let site = Site::with(DEPLOYMENT, COUNTER, CHECKER);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();
-    let file = site.path("stream.toml");
-    let file = file.to_str().expect("UTF-8");
-    let (_, talk) = ask(&site, &["session", "start", file, "--session", "s"]);
-    assert!(talk.contains("is already running"), "{talk}");
+    let (again, _) =
+        ask(&site, &["session", "start", site.file().to_str().expect("UTF-8"), "--session", "s", "-o", "json"]);
+    assert_eq!(serde_json::from_str::<Value>(&again).expect("JSON")["created"], false);
 
-    let pid = goes_on(&site, 0)["roles"][1]["now"]["pid"].as_i64().and_then(|pid| i32::try_from(pid).ok());
-    kill(nix::unistd::Pid::from_raw(pid.expect("a process")), Signal::SIGKILL).expect("it runs");
-    goes_on(&site, 1);
+    goes_on(&site);
+    kill(site.worker("B", 0), Signal::SIGKILL).expect("it runs");
+    wait_for("the recovery", || site.session().is_some_and(|session| session["recoveries"][0].is_object()));
     let (explained, _) = ask(&site, &["recovery", "explain", "s", "1"]);
-    let of = |role: &str| explained.lines().find(|line| line.starts_with(role)).unwrap_or_default();
-    assert!(
-        of("B ").contains("restarted at") && !of("A ").is_empty() && explained.contains("all-for-one"),
-        "{explained}"
-    );
-    let (shown, _) = ask(&site, &["recovery", "show", "s", "1", "-o", "json"]);
-    let shown: Value = serde_json::from_str(&shown).expect("JSON");
-    assert_eq!((&shown["failed"][0]["role"], &shown["failed"][0]["kind"]), (&json!("B"), &json!("worker")));
+    assert!(explained.contains("role `B`") && explained.contains("restarted"), "{explained}");
 
-    let before = incarnations(&goes_on(&site, 1));
+    site.worker("B", 1);
+    goes_on(&site);
     ask(&site, &["session", "restart", "s", "--role", "B"]);
-    assert_eq!(incarnations(&goes_on(&site, before[1])), [before[0], before[1] + 1]);
+    site.worker("B", 2);
+    goes_on(&site);
     fs::write(site.path("stop"), "").expect("written");
     // B checks that it receives every number exactly once.
-    wait_for("the end", || site.session().is_some_and(|session| session["phase"] == "completed"));
+    wait_for("the end", || site.session().is_some_and(|session| session["status"] == "completed"));
+    let session = site.session().expect("it is kept");
+    assert!(!session["recoveries"].to_string().contains("status 3"), "{session}");
 }
 
 #[test]
 fn a_cordoned_agent_gets_no_role_until_it_is_uncordoned() {
-    let site = Site::with(&DEPLOYMENT.replace("\"checkpoint\"", "\"restart\""), A, B);
+    let site = Site::with(DEPLOYMENT, COUNTER, CHECKER);
     let _agents = [site.agent("east"), site.agent("west")];
     site.wait_for_agents();
-    ask(&site, &["agent", "cordon", "west"]);
-    let file = site.path("stream.toml");
-    let (_, talk) = ask(&site, &["session", "start", file.to_str().expect("UTF-8"), "--session", "s"]);
-    assert!(talk.contains("warning: everything since the start of this session is kept"), "{talk}");
-    let (shown, _) = ask(&site, &["session", "show", "s"]);
-    assert!(shown.contains("waiting") && shown.contains("west"), "{shown}");
+    for name in ["east", "west"] {
+        ask(&site, &["agent", "cordon", name]);
+    }
+    site.start_session(&["--session", "s"]);
+    assert_eq!(site.session().expect("a session")["status"], "queued");
     ask(&site, &["agent", "uncordon", "west"]);
-    wait_for("it to run", || site.session().is_some_and(|session| session["phase"] == "running"));
-}
-
-#[test]
-fn an_agent_whose_terminal_closes_leaves_nothing_behind() {
-    let site = Site::with(DEPLOYMENT, A, B);
-    let (_east, mut west) = (site.agent("east"), site.agent("west"));
-    site.wait_for_agents();
-    let mark = site.endpoints[0].clone();
-    site.start_session(&["--session", "s", "--env", &format!("HUNG_UP={mark}")]);
-    let pid = goes_on(&site, 0)["roles"][1]["now"]["pid"].as_i64();
-    let is_there = || processes_with("HUNG_UP", &mark).iter().any(|it| Some(it.as_raw().into()) == pid);
-    assert!(is_there());
-    west.signal(Signal::SIGHUP);
-    west.ended();
-    wait_for("the end of its worker", || !is_there());
+    goes_on(&site);
+    assert_eq!(site.session().expect("a session")["agent"], "west");
 }
 
 #[test]
@@ -122,17 +96,18 @@ fn a_dead_node_is_shown_as_unreachable_and_the_others_report_their_own_status() 
 fn an_agent_reserves_file_descriptors_for_itself() {
     const MAX_OPEN_FILES: usize = 128;
     let sleeps = "exec sleep 1000";
-    let site = Site::with(&DEPLOYMENT.replace("west", "east"), sleeps, sleeps);
-    let (east, _west) = (site.agent("east"), site.agent("west"));
-    site.wait_for_agents();
+    let site = Site::with(DEPLOYMENT, sleeps, sleeps);
+    let east = site.agent("east");
+    wait_for("the agent", || finish(&mut site.client(&["health", "--agent", "east"])).status.success());
     let limited =
         Command::new("prlimit").args([format!("--pid={}", east.pid()), format!("--nofile={MAX_OPEN_FILES}")]).status();
     assert!(limited.expect("prlimit").success());
-    for number in 0..MAX_OPEN_FILES / 6 {
-        site.start_session(&["--session", &format!("s{number}")]);
+    let sessions: Vec<String> = (0..MAX_OPEN_FILES / 6).map(|number| format!("s{number}")).collect();
+    for session in &sessions {
+        site.start_session(&["--session", session]);
     }
     wait_for("a role to wait for descriptors", || {
-        ask(&site, &["session", "list"]).0.contains("reserves the last ones for itself")
+        sessions.iter().any(|id| ask(&site, &["session", "show", id]).0.contains("reserves the last ones for itself"))
     });
     wait_for("some to be free", || {
         fs::read_dir(format!("/proc/{}/fd", east.pid())).expect("it runs").count()

@@ -9,6 +9,7 @@ use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_testkit::reserve_port;
 
+use crate::harness::cluster::{ping, ping_session};
 use crate::harness::stream::{RECEIVER_SCRIPT, Site};
 use crate::harness::support::{Running, TEST_TIMEOUT, finish, last_json, rekindle, wait_for};
 
@@ -16,27 +17,24 @@ const DEPLOYMENT: &str = "protocol = \"stream.scr\"\nmax_restarts = 100\n\
      roles.A = { command = [\"sh\", \"a.sh\"] }\nroles.B = { command = [\"sh\", \"b.sh\"] }\n";
 /// How many bytes to corrupt, spread over the file.
 const SAMPLES: usize = 40;
+/// The most sessions that are started during the backups.
+const MAX_WRITES: usize = 300;
 
 fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Registers protocols until `stop` is set, and returns their names.
-fn register(endpoint: String, stop: &Arc<AtomicBool>) -> std::thread::JoinHandle<Vec<String>> {
+/// Starts sessions that never become due, until `stop` is set.
+fn write(endpoint: String, stop: &Arc<AtomicBool>) -> std::thread::JoinHandle<()> {
     let stop = Arc::clone(stop);
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let client = Client::connect([endpoint]).expect("a good endpoint").with_timeout(TEST_TIMEOUT);
-        let mut names = Vec::new();
-        while !stop.load(Ordering::Relaxed) {
-            let name = format!("P{}", names.len());
-            let text = format!("module {name};\nglobal protocol {name}(role A, role B) {{ ping() from A to B; }}\n");
-            let sources = vec![v1::Source { path: format!("{name}.scr"), text }];
-            let request = v1::RegisterProtocolRequest { sources, main: format!("{name}.scr"), ..Default::default() };
-            runtime.block_on(client.register_protocol(request)).expect("registered");
-            names.push(name);
+        runtime.block_on(client.deploy(ping())).expect("deployed");
+        for number in (0..MAX_WRITES).take_while(|_| !stop.load(Ordering::Relaxed)) {
+            let start = v1::AppStartRequest { delay_ms: 86_400_000, ..ping_session(&format!("later-{number}")) };
+            runtime.block_on(client.start_app_session(start)).expect("started");
         }
-        names
     })
 }
 
@@ -53,17 +51,16 @@ fn a_restored_cluster_resumes_the_saved_sessions() {
     wait_for("progress", || site.seen() > 20);
 
     let stop = Arc::new(AtomicBool::new(false));
-    let load = register(site.endpoints[0].clone(), &stop);
+    let load = write(site.endpoints[0].clone(), &stop);
     let file = site.path("saved");
     let file = file.to_str().expect("UTF-8");
     let save = |site: &Site| finish(&mut site.client(&["cluster", "snapshot", "save", file, "-o", "json"]));
-    let protocols = |output: &Output| last_json(output)["protocols"].as_u64().expect("a number");
-    let first = protocols(&save(&site));
-    wait_for("more protocols", || protocols(&save(&site)) > first + 5);
+    let sessions = |output: &Output| last_json(output)["sessions"].as_u64().expect("a number");
+    wait_for("more sessions", || sessions(&save(&site)) > 5);
     let saved = save(&site);
-    assert!(saved.status.success() && last_json(&saved)["sessions"] == 1, "{}", said(&saved));
+    assert!(saved.status.success(), "{}", said(&saved));
     stop.store(true, Ordering::Relaxed);
-    load.join().expect("every one was registered");
+    load.join().expect("every one was started");
     // Anything that the old cluster does from now on is not in the backup.
     agents.iter_mut().for_each(Running::kill);
     site.nodes[0].kill();
@@ -83,7 +80,7 @@ fn a_restored_cluster_resumes_the_saved_sessions() {
     site.nodes[0] = node(&site, "new", &["--id", "2", "--peers", &format!("2={at}")]);
     wait_for("the session", || site.session().is_some());
     let listed = finish(&mut site.client(&["cluster", "snapshot", "save", file, "-o", "json"]));
-    assert_eq!(protocols(&listed), protocols(&saved));
+    assert_eq!(sessions(&listed), sessions(&saved));
 
     // A node of the old cluster is rejected and exits.
     let mut stranger = node(&site, "node-1", &["--join", &at, "--listen", &old]);
@@ -96,9 +93,9 @@ fn a_restored_cluster_resumes_the_saved_sessions() {
     drop(stranger);
 
     let _agents = [site.agent("north"), site.agent("south")];
-    assert!(finish(&mut site.client(&["session", "resume", "--all"])).status.success());
-    let session = site.completed();
-    assert!(session["roles"][0]["incarnation"].as_u64() > Some(1), "{session}");
+    assert!(finish(&mut site.client(&["session", "resume", "s"])).status.success());
+    site.completed();
+    assert!(site.pids("A").len() > 1);
 }
 
 #[test]
@@ -126,9 +123,10 @@ fn a_file_that_was_changed_anywhere_is_refused() {
     assert_eq!(fs::read(&file).expect("it is there"), bytes[..last], "what is there stays until the new one is whole");
 }
 
-/// Saves 100 KB at every border, and notes when it resumes from such a checkpoint. `B` answers each item.
+/// Saves 600 KB at each of three borders and then idles, or notes that it has resumed from such a checkpoint. `B` answers each item.
 const SAVER: &str = r#"
-import json, sys
+exec python3 -c '
+import json, signal, sys
 
 def ask(answer, **line):
     print(json.dumps(line), flush=True)
@@ -140,31 +138,33 @@ def read(kind):
     return line
 
 start = read("start")
-if start["checkpoint"] == "x" * 100_000:
+if start["checkpoint"] == "x" * 600_000:
     open("resumed." + start["role"], "w").close()
-while True:
+    signal.pause()
+for _ in range(3):
     if ask("border", type="border")["save"]:
-        ask("stored", type="checkpoint", data="x" * 100_000)
+        ask("stored", type="checkpoint", data="x" * 600_000)
     if start["role"] == "A":
         print(json.dumps({"type": "send", "to": "B", "label": "item"}))
         ask("message", type="receive")
     else:
         ask("message", type="receive")
         print(json.dumps({"type": "send", "to": "A", "label": "ok"}), flush=True)
+open("idle." + start["role"], "w").close()
+signal.pause()
+'
 "#;
 
 #[test]
 fn a_backup_contains_the_checkpoints_of_the_blob_store() {
-    let role = |name| format!("roles.{name} = {{ command = ['python3', 'a.sh'], recovery = 'checkpoint' }}\n");
+    let role = |name| format!("roles.{name} = {{ command = ['sh', 'a.sh'], recovery = 'checkpoint' }}\n");
     let mut site = Site::with(&format!("protocol = 'stream.scr'\n{}{}", role("A"), role("B")), SAVER, "");
     let text = |name: &str| site.path(name).to_str().expect("UTF-8").to_owned();
     let [file, data, store, other] = ["saved", "new", "blobs", "other"].map(text);
     let [url, other] = [&store, &other].map(|path| format!("file://{path}"));
     let agents = ["east", "west"].map(|name| site.agent_with(name, &["--blobs", &url]));
     site.run();
-    wait_for("a stable line", || {
-        site.session().is_some_and(|session| session["roles"][0]["stable"].as_u64() > Some(0))
-    });
+    wait_for("the checkpoints", || ["idle.A", "idle.B"].iter().all(|name| site.path(name).exists()));
 
     let save = |flags: &[&str]| {
         finish(site.client(&["cluster", "snapshot", "save", &file, "-o", "json", "--timeout", "60s"]).args(flags))

@@ -92,7 +92,7 @@ async fn forge(channel: &Channel, node: usize) -> Vec<(&'static str, Status)> {
 async fn a_flood_of_forged_messages_logs_one_line_per_kind_and_does_no_harm() {
     let mut site = Cluster::new(NODES).start(&[]);
     let client = site.rpc();
-    client.register_protocol(ping()).await.expect("registered");
+    client.deploy(ping()).await.expect("deployed");
     let leader = find_leader(&site.endpoints, TEST_TIMEOUT).await.expect("a leader").node_id;
     let leader = usize::try_from(leader).expect("a node") - 1;
     let (channel, begin) = (connect(&site.endpoints[leader]).await, Instant::now());
@@ -109,9 +109,7 @@ async fn a_flood_of_forged_messages_logs_one_line_per_kind_and_does_no_harm() {
     }
     for other in (0..NODES).filter(|other| *other != leader) {
         let log = site.node_log(other);
-        // A call that a peer gives up before it is accepted has no owner, and is logged as another user's.
-        let mut lines = log.lines().filter(|line| !line.contains("another user of this machine"));
-        assert!(!lines.any(|line| line.contains("rejected a")), "{log}");
+        assert!(!log.contains("rejected a"), "{log}");
     }
     site.all_run();
     // Nothing was stored: all nodes restart, reject the messages again, and keep working.
@@ -134,7 +132,7 @@ async fn a_flood_of_forged_messages_logs_one_line_per_kind_and_does_no_harm() {
         let status = site.rpc_to(node).get_status(status).await.expect("a status");
         assert!(status.term < 1_000, "the term of node {node} is a forged one");
     }
-    assert_eq!(client.list_protocols(false).await.expect("a list").len(), 1);
+    assert_eq!(client.list_apps().await.expect("a list").len(), 1);
 }
 
 struct SingleNode {
@@ -251,7 +249,7 @@ async fn unfinished(endpoint: String, taken: Arc<AtomicUsize>) {
     });
     let frames = std::iter::once(Bytes::from(prefix)).chain(pieces).map(|piece| Ok::<_, Status>(Frame::data(piece)));
     let body = StreamBody::new(tokio_stream::iter(frames).chain(tokio_stream::pending()));
-    let request = http::Request::post(format!("http://{endpoint}/rekindle.v1.Cluster/RegisterProtocol"))
+    let request = http::Request::post(format!("http://{endpoint}/rekindle.v1.Applications/Deploy"))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .body(Body::new(body))

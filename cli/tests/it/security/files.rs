@@ -49,7 +49,7 @@ fn non_regular_files_are_refused_wherever_a_file_is_expected() {
     let node = folder.path().join("node");
     let peers = format!("1=127.0.0.1:{}", reserve_port());
     let start = ["node", "start", "--id", "1", "--peers", &peers, "--data-dir", text(&node), "--secret-file"];
-    let commands: [&[&str]; 13] = [
+    let commands: [&[&str]; 12] = [
         &["run"],
         &["session", "start"],
         &["protocol", "check"],
@@ -60,7 +60,6 @@ fn non_regular_files_are_refused_wherever_a_file_is_expected() {
         &["protocol", "project"],
         &["protocol", "table"],
         &["protocol", "plan"],
-        &["protocol", "register"],
         &["cluster", "secret"],
         &start,
     ];

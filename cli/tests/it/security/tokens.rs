@@ -12,7 +12,7 @@ use crate::harness::support::{Lines, Running, finish, last_json, rekindle, wait_
 
 const PROTOCOL: &str = "module talk;\nglobal protocol Talk(role A, role B) { go() from A to B; end() from B to A; }\n";
 const DEPLOYMENT: &str = "protocol = \"talk.scr\"\n\
-     roles.A = { command = [\"sh\", \"-c\", \"env > environment; exec sleep 1000\"] }\n\
+     roles.A = { command = [\"sh\", \"-c\", \"env > SEEN; exec sleep 1000\"] }\n\
      roles.B = { command = [\"sleep\", \"1000\"] }\n";
 
 /// A node and an agent that share a cluster secret.
@@ -28,8 +28,10 @@ impl Site {
     /// Starts a site with extra flags for the node.
     pub(crate) fn start_with(more: &[&str]) -> Self {
         let mut cluster = Cluster::new(1);
-        cluster.write("talk.scr", PROTOCOL);
-        cluster.write("talk.toml", DEPLOYMENT);
+        fs::create_dir(cluster.path("job")).expect("a directory");
+        cluster.write("job/talk.scr", PROTOCOL);
+        cluster
+            .write("job/talk.toml", &DEPLOYMENT.replace("SEEN", cluster.path("environment").to_str().expect("UTF-8")));
         assert!(finish(rekindle(["cluster", "secret"]).arg(cluster.path("secret"))).status.success());
         cluster.set_variable("REKINDLE_SECRET_FILE", cluster.path("secret"));
         // Nodes and agents must not use this token, and workers must not see it.
@@ -81,7 +83,7 @@ fn refused(output: &Output, says: &str) {
 #[test]
 fn unauthenticated_commands_have_no_effect() {
     let site = Site::start();
-    let start = ["session", "start", "talk.toml", "--session", "s"];
+    let start = ["session", "start", "job/talk.toml", "--session", "s"];
     // A longer timeout does not help.
     refused(&finish(&mut site.command(&start)), "--token-file");
     refused(&finish(&mut site.command(&["cluster", "status"])), "--token-file");
@@ -93,7 +95,7 @@ fn unauthenticated_commands_have_no_effect() {
     let digits = digits.trim().strip_prefix("guest.").expect("its name");
     refused(&site.with("--token-file", "guest", &start), "it needs `operate`");
     assert!(site.with("--token-file", "guest", &["session", "list"]).status.success());
-    site.create("ops", &["--permission", "operate", "--sessions", "s"]);
+    site.create("ops", &["--permission", "operate", "--apps", "talk"]);
     let started = site.with("--token-file", "ops", &start);
     assert!(started.status.success(), "{}", said(&started));
 
@@ -118,7 +120,7 @@ fn unauthenticated_commands_have_no_effect() {
 fn a_watch_ends_when_its_token_is_revoked() {
     let site = Site::start();
     site.create("guest", &[]);
-    let started = site.with("--secret-file", "secret", &["session", "start", "talk.toml", "--session", "s"]);
+    let started = site.with("--secret-file", "secret", &["session", "start", "job/talk.toml", "--session", "s"]);
     assert!(started.status.success(), "{}", said(&started));
     let mut watch = site.command(&["session", "watch", "s", "-o", "json"]);
     let complaint = fs::File::create(site.path("watch.log")).expect("writable");

@@ -114,7 +114,7 @@ impl Hosting {
         wait_until("a stream for sessions", async || {
             let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
             let (outgoing, pieces) = mpsc::channel(16);
-            for message in [ToLeader::Hello(host.clone()), ToLeader::Resources(None)] {
+            for message in [ToLeader::Hello(host.clone()), ToLeader::Resources(None), ToLeader::Draining(false)] {
                 outgoing.send(batches::split(&[message]).remove(0)).await.expect("free space");
             }
             let reply = AppHostsClient::new(leader.channel).host(ReceiverStream::new(pieces)).await.ok()?;

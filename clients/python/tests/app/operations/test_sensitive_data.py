@@ -194,7 +194,7 @@ def test_a_rotation_completes_from_whatever_a_kill_leaves(tmp_path, key):
         before = wrapped_keys()
         new_id = cluster.json("cluster", "key", "rotate", key)["key"].encode()
         after = run_and_kill("rotated")
-        assert len(after) == len(before) == 4 and all(new_id in text for text in after.values())
+        assert len(after) == len(before) == 3 and all(new_id in text for text in after.values())
 
         for file, text in after.items():
             file.unlink()
