@@ -60,7 +60,7 @@ class Tour:
     def note(self, command: str, *more: str, label: str = "") -> list[Any]:
         """Runs a command and notes its exit status and the shape of its JSON. `more` does not appear in the facts."""
         done = self.cluster.run(*command.split(), *more, "-o", "json")
-        name = f"{command} ({label})" if label else command
+        name = (f"{command} ({label})" if label else command).replace("job/", "")
         self.facts.add(f"exit `{name}`: {done.returncode}")
         lines = [json.loads(line) for line in done.stdout.splitlines()]
         self.facts.update(fact for line in lines for fact in json_facts(f"json `{name}` ", line))
@@ -73,15 +73,10 @@ class Tour:
 
 
 class _DeploymentTour(Tour):
-    def stands_still(self) -> bool:
-        """Whether A is held at a stored checkpoint and B waits for it, so that every run sees the same optional keys."""
-        a, b = self.cluster.query("session", "show", "loop")[0]["roles"]
-        now = a.get("now") or {}
-        return now.get("idle_ms", 0) > 500 and now["position"] in a["checkpoints"] and "waiting" in b
-
     def without_a_cluster(self) -> None:
         self.cluster.write("loop.scr", (WORKLOAD / "loop.scr").read_text())
-        self.cluster.write("loop.toml", deployment())
+        (self.cluster.directory / "job").mkdir()
+        self.cluster.write("job/loop.toml", deployment())
         self.cluster.write("invalid.scr", "global protocol P(role A, role B) { m() from A to C; }")
         for command in ("check", "graph", "project", "table", "analyze"):
             self.note(f"protocol {command} loop.scr")
@@ -89,7 +84,7 @@ class _DeploymentTour(Tour):
         self.note("protocol explain", *re.findall(r'"code": "([^"]+)"', json.dumps(invalid))[:1])
         self.note("protocol table invalid.scr")
         self.note("protocol check missing.scr")
-        self.note("protocol codegen loop.toml --role A --lang python -d .")
+        self.note("protocol codegen job/loop.toml --role A --lang python -d .")
         self.note("no-such-command")
         self.note("session list --timeout 200ms", label="no cluster")
         self.note("health --timeout 200ms", label="no cluster")
@@ -104,8 +99,7 @@ class _DeploymentTour(Tour):
         self.cluster.add_agent("west", "--metrics", self.metrics["agent"], "--label=zone=a", "--capacity=8")
 
     def running_session(self) -> None:
-        self.note("protocol register loop.scr")
-        self.note("session start loop.toml --session loop")
+        self.note("session start job/loop.toml --session loop")
         self.wait_until("session output loop", '"number":3')
         self.note("session checkpoint loop")
         self.note("session snapshot loop snapshot.json")
@@ -113,14 +107,13 @@ class _DeploymentTour(Tour):
             json_facts("snapshot file ", json.loads((self.cluster.directory / "snapshot.json").read_text()))
         )
         hold = self.cluster.directory / self.cluster.write("hold", "")
-        until(self.stands_still, "A to stand still")
         self.note("session query loop --role A")
         self.note("session logs loop")
-        for command in ("session list", "session show loop", "agent list", "agent show west", "protocol list"):
+        for command in ("session list", "session show loop", "agent list", "agent show west"):
             self.note(command)
         self.note("session delete loop", label="running")
         self.cluster.write("crash", "")
-        self.wait_until("recovery show loop 1", r'"resumed_ms":\d')
+        self.wait_until("recovery show loop 1", "restarted")
         for command in ("recovery list loop", "recovery show loop 1", "recovery explain loop 1"):
             self.note(command)
         hold.unlink()
@@ -132,12 +125,12 @@ class _DeploymentTour(Tour):
                 self.facts.update(f"metric of {process} {fact}" for fact in metric_facts(text))
 
     def external_role(self) -> None:
-        self.cluster.write("external.toml", deployment(command_b='["rekindle", "outside"]'))
-        self.note("session start external.toml --session external")
-        self.wait_until("session logs external --role B", "ping")
+        self.cluster.write("job/external.toml", deployment(command_b='["rekindle", "outside"]'))
+        self.note("session start job/external.toml --session external")
+        self.wait_until("session show external", "ping")
         self.note("session signal external --role B pong")
         watcher = self.cluster.spawn("watcher", "session", "watch", "external", "-o", "json")
-        until(lambda: '"event":"started"' in (self.cluster.directory / "watcher.log").read_text(), "the watcher")
+        until(lambda: '"event":' in (self.cluster.directory / "watcher.log").read_text(), "the watcher")
         watcher.send_signal(signal.SIGTERM)
         self.facts.add(f"exit `session watch` (SIGTERM): {watcher.wait(TIMEOUT)}")
         self.note("session cancel external")
@@ -150,8 +143,10 @@ class _DeploymentTour(Tour):
         self.note("session watch loop")
         self.note("session show loop", label="completed")
         outputs = self.note("session output loop")
-        self.facts.add(f"outputs: {[output.get('data') for output in outputs]}")
-        self.note("session start loop.toml --session copy --from snapshot.json --watch")
+        self.facts.add(f"outputs: {[output.get('payload') for output in outputs]}")
+        self.note("session start job/loop.toml --session copy --from snapshot.json")
+        self.note("session resume copy")
+        self.note("session watch copy")
         self.note("session delete copy")
         self.note("session show missing")
         self.note("session resume loop", label="completed")
@@ -198,8 +193,8 @@ class _DeploymentTour(Tour):
 
     def local_runs(self) -> None:
         del self.cluster.environment["REKINDLE_SECRET_FILE"]
-        self.note("run loop.toml --crash A@2")
-        self.note("test loop.toml --role B --at 2")
+        self.note("run job/loop.toml --crash A@2")
+        self.note("test job/loop.toml --role B --at 2")
 
     def finish(self) -> set[str]:
         if not (self.cluster.directory / "altered-numbers").exists():

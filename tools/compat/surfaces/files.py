@@ -11,8 +11,6 @@ retention = "volatile"
 retention = "retained"
 retention = "durable"
 recovery = "protocol"
-recovery = "one-for-one"
-recovery = "rest-for-one"
 recovery = "all-for-one"
 max_restarts = 3
 window = "1h 30m"
@@ -79,7 +77,7 @@ label = ["zone=a", "gpu"]
 namespace = ["team"]
 capacity = 8
 resource = ["gpu=4"]
-limit = ["kept_bytes=1GiB"]
+limit = ["log_line_bytes=8KiB"]
 drain = "30s"
 metrics = "127.0.0.1:3"
 insecure = true
@@ -91,6 +89,7 @@ def observe(binary: Path, recorded: set[str]) -> set[str]:
     """One fact for each of the lines above that the binary accepts."""
     with scratch(binary) as cluster:
         cluster.add_node()
+        (cluster.directory / "job").mkdir()
         node = 'id = 1\ndata_dir = "data"\npeers = "1=127.0.0.1:1"\n'
         agent = 'name = "west"\nlisten = "127.0.0.1:1"\ndata_dir = "data"\n'
         return (
@@ -113,7 +112,7 @@ def _with_role_key(line: str) -> str:
 
 def _starts(cluster: Scratch, text: str) -> bool:
     # There is no agent, so the session is accepted and nothing runs.
-    return cluster.run("session", "start", cluster.write("deployment.toml", text)).returncode == 0
+    return cluster.run("session", "start", cluster.write("job/deployment.toml", text)).returncode == 0
 
 
 def _configures(cluster: Scratch, process: str, text: str) -> bool:

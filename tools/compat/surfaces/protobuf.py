@@ -17,7 +17,7 @@ from tools.cluster import TIMEOUT
 from ..scratch import scratch
 
 # A node lists only its public services. These are the ones between nodes and agents.
-_INTERNAL_SERVICES = ["Agents", "Channels", "Identity", "Raft"]
+_INTERNAL_SERVICES = ["Agents", "Identity", "Raft", "RemoteWorkers"]
 
 
 def observe(binary: Path, recorded: set[str]) -> set[str]:
