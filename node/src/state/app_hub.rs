@@ -64,9 +64,11 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
-    /// Whether the agent has, or can start, a worker for every role of a session that follows `spec`.
-    pub(crate) fn serves(&self, spec: &RevisionSpec, binding: &Binding) -> bool {
-        self.services.as_ref().is_none_or(|services| binding.is_served(spec, services))
+    /// Whether the agent has, or can start, a worker for every role of a session that follows `spec`, apart from the `dormant` ones.
+    pub(crate) fn serves(&self, spec: &RevisionSpec, binding: &Binding, dormant: &BTreeSet<&str>) -> bool {
+        let Some(services) = self.services.as_ref().filter(|_| spec.is_attached()) else { return true };
+        let has_worker = |role| services.iter().any(|service| binding.admits(service, spec, role));
+        spec.roles_with_code().all(|role| dormant.contains(role) || has_worker(role))
     }
 }
 

@@ -5,6 +5,7 @@
 //! All work is derived from the state, so the next leader finishes anything that this one leaves undone.
 
 pub(crate) mod children;
+pub(crate) mod demand;
 mod loading;
 pub(super) mod placement;
 mod spreading;
@@ -277,12 +278,13 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, loading: &mut Loading, now:
         let mut served = BTreeMap::new();
         let is_served = |session: &&Generation| {
             apps.session(**session).is_some_and(|it| {
+                let is_new_or_evicted = it.placement.is_new_or_evicted();
                 *served
-                    .entry((&it.workflow, &it.binding))
-                    .or_insert_with(|| placement.serves(apps.spec_of(it), &it.binding))
+                    .entry((&it.workflow, &it.binding, is_new_or_evicted))
+                    .or_insert_with(|| placement.serves(apps.spec_of(it), &it.binding, is_new_or_evicted))
             })
         };
-        if has_runs || revision.spec.protocols().any(|spec| placement.serves(spec, &Binding::default())) {
+        if has_runs || revision.spec.protocols().any(|spec| placement.serves(spec, &Binding::default(), true)) {
             ready.extend(waiting.filter(is_served).take(front(id)));
         }
     }

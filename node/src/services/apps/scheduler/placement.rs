@@ -15,6 +15,7 @@ use rekindle_statemachine::apps::session::{Binding, SessionHead};
 use rekindle_statemachine::apps::spread::{self, Place, Seat, Share};
 use rekindle_statemachine::ids::{AgentId, SessionId, SessionSecret};
 
+use super::demand::dormant_roles;
 use super::spreading::{Target, distribute, has_label, subtract};
 use crate::state::app_hub::Offer;
 
@@ -91,20 +92,30 @@ impl<'a> Placement<'a> {
     }
 
     /// Whether some agent has the workers for a session that follows `spec`.
-    pub(crate) fn serves(&self, spec: &RevisionSpec, binding: &Binding) -> bool {
-        self.agents.iter().any(|agent| agent.offer.serves(spec, binding))
+    pub(crate) fn serves(&self, spec: &RevisionSpec, binding: &Binding, is_new_or_evicted: bool) -> bool {
+        let dormant = self.dormant(spec, binding, is_new_or_evicted);
+        self.agents.iter().any(|agent| agent.offer.serves(spec, binding, &dormant))
+    }
+
+    fn dormant<'s>(&self, spec: &'s RevisionSpec, binding: &Binding, is_new_or_evicted: bool) -> BTreeSet<&'s str> {
+        if !is_new_or_evicted || !spec.has_several_services() {
+            return BTreeSet::new();
+        }
+        let offered =
+            self.agents.iter().flat_map(|agent| agent.offer.services.iter().flat_map(|services| services.iter()));
+        dormant_roles(self.state.apps(), (spec, binding), &offered.cloned().collect::<Vec<_>>())
     }
 
     /// The least loaded agent that accepts a session without resources.
     pub(crate) fn choose(&mut self, session: &SessionId, spec: &RevisionSpec, binding: &Binding) -> Option<Host> {
-        self.choose_for(session, spec, binding, None)
+        self.choose_for(session, (spec, binding), &BTreeSet::new(), None)
     }
 
     fn choose_for(
         &mut self,
         session: &SessionId,
-        spec: &RevisionSpec,
-        binding: &Binding,
+        (spec, binding): (&RevisionSpec, &Binding),
+        dormant: &BTreeSet<&str>,
         wanted: Option<&AgentId>,
     ) -> Option<Host> {
         let state = self.state;
@@ -112,7 +123,7 @@ impl<'a> Placement<'a> {
         let able = able.filter(|it| {
             state.accepts(&it.offer.host, session)
                 && it.has_labels(state, &spec.roles)
-                && it.offer.serves(spec, binding)
+                && it.offer.serves(spec, binding, dormant)
         });
         let agent = able.min_by_key(|agent| (!agent.is(wanted), agent.load))?;
         agent.load += 1;
@@ -133,7 +144,10 @@ impl<'a> Placement<'a> {
         };
         self.agents.retain_mut(|it| {
             let accepts = is_allowed(&it.offer.host) && state.accepts(&it.offer.host, &session.id);
-            accepts && it.offer.serves(spec, &session.binding) && it.has_labels(state, roles) && it.fits(state, &demand)
+            accepts
+                && it.offer.serves(spec, &session.binding, &BTreeSet::new())
+                && it.has_labels(state, roles)
+                && it.fits(state, &demand)
         });
         let load = |agent: &Candidate| agent.load + state.app_index().delegations(&agent.offer.host);
         self.agents.into_iter().min_by_key(load).map(|agent| agent.offer.host)
@@ -147,7 +161,8 @@ impl<'a> Placement<'a> {
         let spec = state.apps().spec_of(session);
         let wanted = session.placement.destinations().next().map(|(_, agent)| agent);
         if demand.is_empty() {
-            return self.choose_for(&session.id, spec, &session.binding, wanted);
+            let dormant = self.dormant(spec, &session.binding, session.placement.is_new_or_evicted());
+            return self.choose_for(&session.id, (spec, &session.binding), &dormant, wanted);
         }
         if self.unmet.contains(&demand) {
             return None;

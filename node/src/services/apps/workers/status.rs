@@ -10,6 +10,7 @@ use rekindle_statemachine::apps::revision::{Revision, RevisionSpec};
 use rekindle_statemachine::apps::session::{Binding, Phase, SessionHead};
 use rekindle_statemachine::ids::SessionId;
 
+use crate::services::apps::scheduler::demand::dormant_roles;
 use crate::state::app_hub::AppHub;
 use crate::state::replica::Replica;
 
@@ -25,6 +26,14 @@ pub(crate) fn explain(replica: &Replica, shown: &mut v1::AppSession) {
         return;
     };
     let services = replica.apps().services();
+    let mut dormant = dormant_roles(replica.state().apps(), (&spec, &session.binding), &services);
+    dormant.retain(|_| session.placement.is_new_or_evicted());
+    if spec
+        .roles_with_code()
+        .all(|role| dormant.contains(role) || absence(&spec, &session.binding, role, &services).is_none())
+    {
+        return;
+    }
     let (mut reasons, is_stranded) = absences(replica.apps(), &session, &spec, &services);
     if reasons.is_empty() || (is_delayed && !is_stranded) {
         return;
@@ -75,7 +84,7 @@ pub(super) fn absence(spec: &RevisionSpec, binding: &Binding, role: &str, servic
             Mismatch::Role | Mismatch::Version => {}
             Mismatch::Withdrawn => detail = format!(": version `{}` is withdrawn", service.name()),
             Mismatch::Superseded => {
-                detail = format!(": `{}` is older than code that may be restarting", service.name())
+                detail = format!(": `{}` is older than code that may be restarting", service.name());
             }
             Mismatch::Patch => detail = format!(": its checkpoint has a patch that `{}` may lack", service.name()),
             Mismatch::Machine => {

@@ -140,6 +140,11 @@ pub struct Placement {
 }
 
 impl Placement {
+    /// Whether the session has never run, or has last left its agent because all its roles were waiting.
+    pub fn is_new_or_evicted(&self) -> bool {
+        self.epoch.0 == 0 || self.evicted == Some(self.epoch)
+    }
+
     /// Those of the current or last assignment.
     pub(crate) fn rules(&self) -> Rules {
         Rules::of(self.level)
