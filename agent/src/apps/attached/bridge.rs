@@ -52,7 +52,7 @@ impl Bridge {
     fn apply_one(&mut self, Notice(id, change): Notice, engine: &mut Engine, now: impl Fn() -> EntryTime) {
         let Some(&process) = self.processes.get(&id) else {
             if let Change::Granted(peer, grant) = change {
-                let process = engine.attach_worker(grant);
+                let process = engine.attach_worker(*grant);
                 engine.register_editions(process, peer.editions.clone());
                 if let Some(max_steps) = peer.max_steps.filter(|_| !self.runs_trials()) {
                     engine.bound_worker(process, max_steps);
@@ -67,7 +67,7 @@ impl Bridge {
         };
         let peer = &self.peers[&process];
         match change {
-            Change::Granted(_, grant) => engine.grant_worker(process, grant),
+            Change::Granted(_, grant) => engine.grant_worker(process, *grant),
             Change::Frames(frames, _permits) => {
                 let now = now();
                 for frame in frames {

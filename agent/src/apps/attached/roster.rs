@@ -47,7 +47,7 @@ pub(super) struct Peer {
 #[derive(Clone)]
 pub(super) enum Standing {
     Pending,
-    Granted(WorkerGrant),
+    Granted(Box<WorkerGrant>),
     Closed(Close),
 }
 
@@ -74,7 +74,7 @@ pub(in crate::apps) struct Notice(pub(super) ConnectionId, pub(super) Change);
 
 #[derive(Clone)]
 pub(super) enum Change {
-    Granted(Arc<Peer>, WorkerGrant),
+    Granted(Arc<Peer>, Box<WorkerGrant>),
     /// The permits bound the number and the size of the batches that wait for engines.
     Frames(Vec<Frame<FromWorker>>, Arc<Vec<OwnedSemaphorePermit>>),
     Draining {
@@ -151,7 +151,7 @@ impl Roster {
     pub(in crate::apps) fn answer(&self, id: ConnectionId, answer: Result<WorkerGrant, WorkerRefusal>) {
         let mut state = self.state();
         let Some((peer, claim)) = state.workers.get(&id) else { return };
-        let (code, reason) = match answer {
+        let (code, reason) = match answer.map(Box::new) {
             Ok(grant) => {
                 if !claim.is_leaving && peer.set(Standing::Granted(grant.clone())) {
                     // The process has given up its earlier connections, although they may look open from here.

@@ -23,6 +23,10 @@ pub struct Directives {
 }
 
 /// A directive whose journals, if it has any, are not copied yet.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a draft lasts for one batch, and a box would cost each directive an allocation"
+)]
 pub(super) enum Draft {
     Complete(ToAgent),
     /// With the session's deadline.
