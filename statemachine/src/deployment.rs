@@ -1,4 +1,5 @@
-//! The engine for deployment files: its sessions, recoveries, rules and directives. It is frozen, and gets only fixes.
+//! Reads the logs, snapshots and backups in which releases up to 0.8.0 stored the sessions of deployment files. Its rules
+//! are frozen, so that those logs replay to the same state. No agent runs such a session until it is imported.
 
 pub(crate) mod command;
 pub mod effect;

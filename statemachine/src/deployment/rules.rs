@@ -18,7 +18,7 @@ pub(crate) mod directives;
 pub(crate) mod emit;
 pub(crate) mod failure;
 pub(crate) mod finish;
-mod garbage_collection;
+pub(crate) mod garbage_collection;
 pub(crate) mod pause;
 pub(crate) mod placement;
 pub(crate) mod position;

@@ -7,7 +7,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 use serde::{Deserialize, Serialize};
 
-pub use crate::cluster::workers::{MAX_STANDBY, ProcessLimits, Secret};
+pub use crate::cluster::workers::{ProcessLimits, Secret};
 use crate::ids::AgentId;
 use crate::reply::reasons::Immovable;
 
@@ -162,23 +162,7 @@ pub struct RoleSpec {
 /// The prefix of an external role's command.
 pub const EXTERNAL_COMMAND: [&str; 2] = ["rekindle", "outside"];
 
-/// The environment variable that holds a worker's deadline, in milliseconds of Unix time.
-pub const DEADLINE_VARIABLE: &str = "REKINDLE_WANTED_BY";
-
-/// The variable of a worker's environment that holds the number of its role's standbys. Agents of earlier releases ignore it.
-pub const STANDBY: &str = "REKINDLE_STANDBY";
-
 impl RoleSpec {
-    /// See [`STANDBY`].
-    pub fn standby(&self) -> u16 {
-        self.environment.get(STANDBY).and_then(|count| count.parse().ok()).unwrap_or(0).min(MAX_STANDBY)
-    }
-
-    /// See [`DEADLINE_VARIABLE`]; `None` if the session has no deadline.
-    pub fn wanted_by_ms(&self) -> Option<u64> {
-        self.environment.get(DEADLINE_VARIABLE)?.parse().ok()
-    }
-
     /// Whether clients send this role's messages as signals.
     pub fn is_external(&self) -> bool {
         self.command.iter().take(EXTERNAL_COMMAND.len()).eq(&EXTERNAL_COMMAND)

@@ -7,7 +7,7 @@
 //! A scan is linear in the session's recorded events. It runs only once a quarter of them are new, so the amortized
 //! cost per event is constant. A requested common checkpoint causes extra scans until it is reached.
 
-use rekindle_protocol::image::RoleId;
+use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::line::{Lost, RoleRun, Run};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_protocol::recovery::stable::stable_line;
@@ -62,7 +62,7 @@ pub(super) fn release_last_outputs(ctx: &RuleContext<'_>, session: &mut Session)
     {
         return;
     }
-    let line = stable_line(run(ctx, session)).unwrap_or_default();
+    let line = stable_line(run(ctx.image, session)).unwrap_or_default();
     for (role, position) in session.roles.iter_mut().zip(line) {
         role.outputs.release_until(position, ctx.meta.level);
     }
@@ -77,20 +77,10 @@ fn raise_line(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Ef
         return;
     }
     session.events_since_scan = 0;
-    let line = stable_line(run(ctx, session));
+    let line = stable_line(run(ctx.image, session));
     debug_assert!(line.is_ok(), "the known events are a run of the protocol: {line:?}");
     let Ok(line) = line else { return };
-    let mut rises = false;
-    for ((role, machine), position) in session.roles.iter_mut().zip(&ctx.image.machines).zip(line) {
-        let sent = role.progress.recorded.base.sent.sum();
-        if position > role.progress.stable() && role.progress.recorded.forget_before(machine, position).is_ok() {
-            let sent = usize::try_from(role.progress.recorded.base.sent.sum() - sent).unwrap_or(usize::MAX);
-            role.signals.drain(..sent.min(role.signals.len()));
-            settle(role, ctx.meta.level);
-            rises = true;
-        }
-    }
-    if rises {
+    if advance(session, ctx.image, line, ctx.meta.level) {
         session.checkpoint_requested = false;
         session.stall_reported &= session.spec.rules == Rules::Current;
         directives::order_everyone(session, effects);
@@ -100,6 +90,32 @@ fn raise_line(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Ef
         session.checkpoint_requested &= session.spec.rules == Rules::Before5 || !is_stalled(ctx, session);
         report_stall(ctx, session);
     }
+}
+
+/// Moves the roles' bases to this line, and returns whether any has risen.
+fn advance(session: &mut Session, image: &Image, line: Vec<u64>, level: Level) -> bool {
+    let mut rises = false;
+    for ((role, machine), position) in session.roles.iter_mut().zip(&image.machines).zip(line) {
+        let sent = role.progress.recorded.base.sent.sum();
+        if position > role.progress.stable() && role.progress.recorded.forget_before(machine, position).is_ok() {
+            let sent = usize::try_from(role.progress.recorded.base.sent.sum() - sent).unwrap_or(usize::MAX);
+            role.signals.drain(..sent.min(role.signals.len()));
+            settle(role, level);
+            rises = true;
+        }
+    }
+    rises
+}
+
+/// A copy with the latest stable line that its checkpoints allow. The recorded line may lag, and in the logs of the
+/// first release it never rises.
+pub(crate) fn at_latest_line(session: &Session, image: &Image) -> Session {
+    let mut copy = session.clone();
+    if strategy::follows_the_line(session.spec.strategy) {
+        let line = stable_line(run(image, session)).unwrap_or_default();
+        advance(&mut copy, image, line, Feature::Imports.since());
+    }
+    copy
 }
 
 /// Whether a checkpoint was requested and the line may have advanced: every role has passed the requested border, or is
@@ -175,7 +191,7 @@ fn checkpoints_overlap(ctx: &RuleContext<'_>, session: &Session, since: impl Fn(
     first <= last && saved.iter().all(|(done, numbers)| *done || numbers.iter().any(|it| (first..=last).contains(it)))
 }
 
-fn run<'a>(ctx: &RuleContext<'a>, session: &Session) -> Run<'a> {
+fn run<'a>(image: &'a Image, session: &Session) -> Run<'a> {
     let roles = session.roles.iter().zip(&session.spec.roles).map(|(role, spec)| {
         Some(RoleRun {
             history: role.progress.recorded.clone(),
@@ -186,7 +202,7 @@ fn run<'a>(ctx: &RuleContext<'a>, session: &Session) -> Run<'a> {
             lost: Lost::default(),
         })
     });
-    Run { image: ctx.image, retention: session.spec.retention, roles: roles.collect() }
+    Run { image, retention: session.spec.retention, roles: roles.collect() }
 }
 
 /// Drops what only events before the role's new base would need.

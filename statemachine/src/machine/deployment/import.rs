@@ -12,6 +12,7 @@ use crate::apps::model::interactions::imported_answers::{ImportedAnswer, Importe
 use crate::apps::model::{JSON, Payload, Restore};
 use crate::apps::rules::lifecycle::imports::{CarriedAnswers, CarriedRole, Carryover};
 use crate::deployment::rules::context::{require_live, require_named};
+use crate::deployment::rules::garbage_collection::at_latest_line;
 use crate::deployment::session::{Role, Session};
 use crate::ids::{Epoch, Generation};
 use crate::machine::StateMachine;
@@ -31,11 +32,12 @@ impl StateMachine {
         require_named(&session, generation)?;
         require_live(&session)?;
         let image = self.state.protocols.get(&session.protocol).ok_or_else(unknown)?;
-        let line = session.roles.iter().map(|role| role.progress.stable());
+        let latest = at_latest_line(&session, image);
+        let line = latest.roles.iter().map(|role| role.progress.stable());
         if !restore.saved.positions().map(|(_, position)| position).eq(line) {
             return Err(Rejection::invalid(format!("session `{id}` has another stable line than the import")));
         }
-        let carryover = carryover(&session, &image.machines);
+        let carryover = carryover(&latest, &image.machines);
         self.state.sessions.remove(id);
         let outcome = self.with_apps(entry, |context| context.import(restore, carryover));
         if outcome.is_err() {

@@ -6,6 +6,7 @@ use super::import::json;
 use crate::apps::history::summary::{Details, RoleDetails, Summary};
 use crate::apps::model::{AppClock, Log, LogLine, Outputs, Payload, Recovery, Status, limits};
 use crate::deployment::events::SessionEventKind;
+use crate::deployment::rules::garbage_collection::at_latest_line;
 use crate::deployment::session::{Phase, Role, Session};
 use crate::ids::{EntryTime, SessionId};
 use crate::machine::view::View;
@@ -33,6 +34,11 @@ impl View {
 }
 
 impl StoredSession<'_> {
+    /// A copy whose stable line is the one at which an import starts.
+    pub fn at_latest_line(&self) -> Session {
+        at_latest_line(self.session, self.image)
+    }
+
     /// The name of its protocol stands for the app. An unfinished session is paused, since no agent runs it.
     pub fn summary(&self, clock: AppClock) -> Summary {
         let session = self.session;

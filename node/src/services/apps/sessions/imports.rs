@@ -16,7 +16,9 @@ use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::SessionId;
-use rekindle_statemachine::import::{CHECKPOINT, Destination, FILE_STATE, ImportRequest, StableLine, StableRole};
+use rekindle_statemachine::import::{
+    CHECKPOINT, Destination, FILE_STATE, ImportRequest, StableLine, StableRole, StoredSession,
+};
 use rekindle_statemachine::saved::{Content, SavedState};
 use rekindle_statemachine::session::Session;
 
@@ -51,9 +53,11 @@ pub(crate) async fn import(
         None if lookup::exists(cluster, &id)? => return Ok(AppReply::Started { created: false }),
         None => {
             let (session, image) = state.session_with_protocol(&id)?;
-            (read(session, image)?, Some(session))
+            let session = run_blocking(|| StoredSession { session, image }.at_latest_line());
+            (read(&session, image)?, Some(session))
         }
     };
+    let stored = stored.as_ref();
     let origin = stored.map(|session| (id.clone(), session.generation));
     let (revision, spec) = sizes::latest(cluster, &request.app)?;
     let network = sizes::network(cluster, &spec, &[line.sizes()]).await?;
