@@ -5,7 +5,7 @@ use super::{holds, reshaping};
 use crate::apps::model::interactions::ledger::Choices;
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::session::lifecycle::CANCELLED_BY_CLIENT;
-use crate::apps::model::{Action, Pause, Status, truncated};
+use crate::apps::model::{Action, Status, truncated};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::flow::remnants;
 use crate::apps::rules::supervision::journals::retract;
@@ -37,7 +37,7 @@ pub(crate) fn control(
             finish(context, generation, Status::Terminated, reason("terminated by a client"), None);
         }
         Action::Cancel => cancel(context, generation, reason(CANCELLED_BY_CLIENT)),
-        Action::Pause => pause(context, generation, reason("paused by a client"))?,
+        Action::Pause => holds::pause(context, generation, reason("paused by a client"))?,
         Action::Resume | Action::ResumeWithRollback | Action::ResumeWithChanges
             if session.lifecycle.pause.is_none() =>
         {
@@ -77,14 +77,4 @@ fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) -> Result<App
     let (revision, latest) = context.state.latest(&spec.app).ok_or_else(|| unknown_app(&spec.app))?;
     let network = latest.spec.successor(session)?.network.clone();
     reshaping::request(context, generation, revision, &network)
-}
-
-/// Pauses an unfinished session and its attached descendants. An earlier pause keeps its reason.
-pub(crate) fn pause(context: &mut ApplyContext<'_>, generation: Generation, reason: String) -> Result<(), Refusal> {
-    context.change_head(generation, |session, _, effects| {
-        session.lifecycle.pause.get_or_insert(Box::new(Pause { reason, retry: None }));
-        holds::halt(session, effects);
-    })?;
-    holds::follow_pause(context, generation);
-    Ok(())
 }

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use crate::apps::model::session::holds::{Hold, HoldCause};
-use crate::apps::model::{AppEffect, AppSession, Call, Phase, SessionHead};
+use crate::apps::model::{AppEffect, AppSession, Call, Pause, Phase, SessionHead};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::placement::dismiss_survivors;
 use crate::apps::state::Apps;
@@ -24,6 +24,16 @@ pub(super) fn halt(session: &mut SessionHead, effects: &mut Vec<AppEffect>) {
         dismiss_survivors(session, effects);
     }
     session.notify(effects);
+}
+
+/// Pauses an unfinished session and its attached descendants. An earlier pause keeps its reason.
+pub(crate) fn pause(context: &mut ApplyContext<'_>, generation: Generation, reason: String) -> Result<(), Refusal> {
+    context.change_head(generation, |session, _, effects| {
+        session.lifecycle.pause.get_or_insert(Box::new(Pause { reason, retry: None }));
+        halt(session, effects);
+    })?;
+    follow_pause(context, generation);
+    Ok(())
 }
 
 /// The session and its attached descendants, without the subtrees that `is_included` rejects.

@@ -10,7 +10,7 @@ use crate::apps::model::{
     AffectedStep, AppCommand, AppSession, Change, Event, Fate, Record, Report, Rollbacks, Verdict,
 };
 use crate::apps::rules::context::ApplyContext;
-use crate::apps::rules::lifecycle::control;
+use crate::apps::rules::lifecycle::holds;
 use crate::apps::state::Apps;
 use crate::cluster::features::Feature;
 use crate::ids::{EntryTime, Generation};
@@ -68,7 +68,7 @@ pub(crate) fn follow(context: &mut ApplyContext<'_>, report: &Report) {
         {
             let hint =
                 "fork the original again, which repeats the step, or resume this fork to continue without its effect";
-            drop(control::pause(context, fork, format!("{problem}\nhint: {hint}")));
+            drop(holds::pause(context, fork, format!("{problem}\nhint: {hint}")));
         }
     }
 }
