@@ -33,6 +33,7 @@ fn five_hundred_workers_start_on_one_core_and_only_the_one_that_is_killed_fails(
     }
     let run = ["-c", "0", REKINDLE, "run", "ring.toml", "--crash", "R250@1"];
     let output = finish(Command::new("taskset").args(run).current_dir(&folder));
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(said.contains("completed after 1 recovery") && !said.contains("keeper"), "{said}");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && !said.contains("keeper"), "{said}");
+    assert!(said.matches("recovery: ").count() == 1 && said.contains("(restarted: R250; "), "{said}");
 }

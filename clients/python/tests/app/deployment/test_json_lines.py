@@ -49,9 +49,12 @@ def job(tmp_path: Path) -> Job:
     return Job(tmp_path)
 
 
-@pytest.mark.parametrize("mode", ["restart", "checkpoint", "replay"])
-def test_a_step_that_is_not_repeated_is_undone(job: Job, mode: str) -> None:
-    job.write("undoing", f'mode = "{mode}"\nexit_status = "must be 0"', 'env.AGAIN = "1 3 4"')
+@pytest.mark.parametrize(
+    ("bank", "mode"),
+    [("undoing", "restart"), ("undoing", "checkpoint"), ("undoing", "replay"), ("undoing_quietly", "checkpoint")],
+)
+def test_a_step_that_is_not_repeated_is_undone(job: Job, bank: str, mode: str) -> None:
+    job.write(bank, f'mode = "{mode}"\nexit_status = "must be 0"', 'env.AGAIN = "1 3 4"')
     log = job.run()
     assert sorted(job.effects()) == ["+1", "+2", "+3", "+4", "-2"]
     assert "orphan" not in log and "without a result" not in log

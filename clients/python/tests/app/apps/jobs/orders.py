@@ -57,6 +57,12 @@ def undoing(worker: Worker) -> None:
     Bank.play(worker)
 
 
+def undoing_quietly(worker: Worker) -> None:
+    """Sends no `abandon` line, like the Rust library."""
+    worker._tracks_steps = False
+    Bank.play(worker)
+
+
 def catching(worker: Worker) -> None:
     """Continues after a step has raised an error, and dies in a later round."""
 
