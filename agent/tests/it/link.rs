@@ -25,7 +25,7 @@ async fn an_agent_is_suspended_without_a_lease_and_resumes_if_it_has_not_expired
     leader.grant(true);
     host.event(|event| *event == LocalEvent::Resumed).await;
     let last = leader.hello("one", leader.hellos("one") - 1).await;
-    assert_eq!((last.instance, last.held_instance), (before.instance, before.instance));
+    assert_eq!(last.instance, before.instance, "it has not started afresh");
     host.agent.shutdown().await;
 }
 

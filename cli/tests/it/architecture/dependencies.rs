@@ -290,8 +290,20 @@ fn no_crate_re_exports_another() {
 /// The agent's shell uses only these modules of the state machine, and applies no log entry.
 #[test]
 fn the_agent_uses_only_the_types_of_the_state_machine() {
-    const ALLOWED_MODULES: &[&str] =
-        &["agents", "apps", "backoff", "command", "features", "ids", "spec", "limits", "printable", "saved", "traits"];
+    const ALLOWED_MODULES: &[&str] = &[
+        "agents",
+        "apps",
+        "backoff",
+        "command",
+        "features",
+        "ids",
+        "import",
+        "spec",
+        "limits",
+        "printable",
+        "saved",
+        "traits",
+    ];
     let built = |path: &Path| {
         ["agent/src", "agent/processes/src", "agent/wire/src", "foundation/blobs/src"]
             .iter()

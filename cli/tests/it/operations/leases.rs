@@ -31,8 +31,9 @@ fn state(process: Pid) -> Option<char> {
 fn is_frozen(process: Pid) -> bool {
     let groups = fs::read_to_string(format!("/proc/{process}/cgroup")).unwrap_or_default();
     let group = groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or_default();
-    let events = fs::read_to_string(format!("/sys/fs/cgroup{group}/cgroup.events")).unwrap_or_default();
-    state(process) == Some('T') || events.contains("frozen 1")
+    let events = |root| fs::read_to_string(format!("{root}{group}/cgroup.events")).unwrap_or_default();
+    let roots = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
+    state(process) == Some('T') || roots.into_iter().any(|root| events(root).contains("frozen 1"))
 }
 
 #[test]
@@ -49,7 +50,7 @@ fn workers_are_frozen_without_a_lease_and_resume_if_it_has_not_expired() {
 #[test]
 fn a_dismissed_agent_kills_its_workers_and_starts_afresh() {
     let (site, _agent, worker) = running(Site::with(DEPLOYMENT, IDLER, IDLER));
-    assert!(finish(&mut site.client(&["agent", "lost", "east", "--timeout", "60s"])).status.success());
+    assert!(finish(&mut site.client(&["agent", "lost", "east", "--force", "--timeout", "60s"])).status.success());
     site.worker("A", 1);
     assert_eq!(state(worker), None, "the role runs twice");
 }

@@ -200,8 +200,10 @@ fn a_backup_contains_the_checkpoints_of_the_blob_store() {
     assert!(restored.status.success(), "{}", said(&restored));
     site.nodes[0] = node(&site, "new", &["--id", "2", "--peers", &format!("2={}", site.endpoints[0])]);
     let _agent = site.agent_with("north", &["--blobs", &url]);
-    assert!(String::from_utf8_lossy(&restored.stdout).contains("rekindle session resume --all"));
-    assert!(finish(&mut site.client(&["session", "resume", "--all", "--timeout", "60s"])).status.success());
+    let hint = String::from_utf8_lossy(&restored.stdout);
+    let resume = hint.lines().find_map(|line| line.strip_prefix("  rekindle session resume ")).expect("a command");
+    let resumed = finish(site.client(&["session", "resume", "--timeout", "60s"]).args(resume.split(' ')));
+    assert!(resumed.status.success(), "{}", said(&resumed));
     wait_for("both roles to resume from their checkpoints", || {
         ["resumed.A", "resumed.B"].iter().all(|name| site.path(name).exists())
     });

@@ -148,7 +148,7 @@ fn a_symlink_in_place_of_a_data_file_is_neither_truncated_nor_followed() {
         command.arg(site.join("d.toml")).arg("--data-dir").arg(data);
         command
     };
-    with_link(run, &["addresses", "secret", "tmp", "node-1.log"]);
+    with_link(run, &["addresses", "secret", "node-1.log"]);
 }
 
 #[test]

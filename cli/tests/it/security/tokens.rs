@@ -12,7 +12,7 @@ use crate::harness::support::{Lines, Running, finish, last_json, rekindle, wait_
 
 const PROTOCOL: &str = "module talk;\nglobal protocol Talk(role A, role B) { go() from A to B; end() from B to A; }\n";
 const DEPLOYMENT: &str = "protocol = \"talk.scr\"\n\
-     roles.A = { command = [\"sh\", \"-c\", \"env > SEEN; exec sleep 1000\"] }\n\
+     roles.A = { command = [\"sh\", \"-c\", \"env > SEEN; echo up >&2; exec sleep 1000\"] }\n\
      roles.B = { command = [\"sleep\", \"1000\"] }\n";
 
 /// A node and an agent that share a cluster secret.

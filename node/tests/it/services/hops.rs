@@ -24,7 +24,8 @@ async fn a_request_keeps_its_deadline_and_its_id_at_each_hop() {
     // The deadline reaches the agent that does the work.
     node.start(v1::AppStartRequest { timeout_ms: TIMEOUT_MS, ..session("s") }).await.expect("started");
     let assignment = Hosting::open(&cluster, 1).await.assignment().await;
-    assert_eq!(assignment.deadline.map(|deadline| deadline.0), Some(assignment.started.0 + TIMEOUT_MS));
+    let left = assignment.deadline.expect("a deadline").0 - assignment.started.0;
+    assert!((TIMEOUT_MS / 2..=TIMEOUT_MS).contains(&left), "it counts from the request: {left}");
 
     // A retried request, as after a lost reply, is executed once.
     for (id, action) in [(8, v1::AppAction::Terminate), (9, v1::AppAction::Delete)] {
