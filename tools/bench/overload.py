@@ -37,7 +37,7 @@ from rekindle_worker import DONE, Role
 
 ROLE = os.environ["REKINDLE_ROLE"]
 NEXT = "{ROLES + ROLES[0]}"["{ROLES}".index(ROLE) + 1]
-with open("starts", "a") as starts:
+with open(os.environ["STARTS"], "a") as starts:
     starts.write(os.environ["REKINDLE_SESSION"] + "/" + ROLE + "\\n")
 
 class Relay(Role):
@@ -66,7 +66,7 @@ class Servers(Cluster):
 
     def sessions(self, timeout: float) -> Any:
         """Return the rows of `session list`."""
-        command = [str(self.binary), "session", "list", "-o", "json"]
+        command = [str(self.binary), "session", "list", "--limit", "1000", "-o", "json"]
         output = subprocess.check_output(command, env=self.environment, start_new_session=True, timeout=timeout)
         return json.loads(output)["sessions"]
 
@@ -86,12 +86,16 @@ def write_job(directory: Path, rounds: int) -> Path:
     def ring(label: str) -> str:
         return " ".join(f"{label}() from {a} to {b};" for a, b in zip(ROLES, ROLES[1:] + ROLES[0], strict=True))
 
+    # The job is uploaded, so it has a directory of its own.
+    starts = json.dumps(str(directory / "starts"))
+    directory /= "job"
+    directory.mkdir()
     roles = ", ".join(f"role {role}" for role in ROLES)
     body = f"rec L {{ choice at A {{ {ring('go')} continue L; }} or {{ {ring('end')} }} }}"
     (directory / "ring.scr").write_text(f"module ring;\nglobal protocol Ring({roles}) {{ {body} }}\n")
     (directory / "worker.py").write_text(WORKER)
     command = json.dumps([os.path.realpath(sys.executable), "-S", "worker.py"])
-    settings = f'recovery = "checkpoint"\ncommand = {command}\nenv = {{ ROUNDS = "{rounds}" }}\n'
+    settings = f'mode = "checkpoint"\ncommand = {command}\nenv = {{ ROUNDS = "{rounds}", STARTS = {starts} }}\n'
     job = directory / "ring.toml"
     job.write_text('protocol = "ring.scr"\n' + "".join(f"[roles.{role}]\n{settings}" for role in ROLES))
     return job
