@@ -55,6 +55,7 @@ pub(crate) fn run(args: &Run, global: &Global, output: &Output) -> Result<ExitCo
         if deployment_file.is_some() {
             check_deployment_file(&app, &args.file, &args.sizes, output)?;
             app.ignore_placement()?;
+            app.use_temporary_directory(&data.path().join("tmp"))?;
         } else if std::io::stdin().is_terminal() {
             embedded::allow_debugging(&mut app, data.path())?;
         }

@@ -194,7 +194,7 @@ fn a_worker_that_violates_the_protocol_is_stopped_and_named() {
     let summary = last_json(&output);
     assert_eq!(summary["outcome"], "paused");
     let text = summary.to_string();
-    for wanted in ["B", "state", "A?order", "A!price"] {
+    for wanted in ["role `B`", "sent `price` to `A`", "receive `order` from `A`"] {
         assert!(text.contains(wanted), "`{wanted}` is missing in {text}");
     }
 }

@@ -262,7 +262,7 @@ def note(name: str) -> int:
 
 @app.workflow
 async def main(ctx) -> bool:
-    return await ctx.step(note, "a") != await ctx.step(note, "b")
+    return await ctx.step("a", note, "a") != await ctx.step("b", note, "b")
 "#;
     std::fs::write(directory.path().join("app.py"), app).expect("writable");
     let output = finish(rekindle(["run", "app.py", "--crash", "main@1", "-o", "json"]).current_dir(directory.path()));

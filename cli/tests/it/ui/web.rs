@@ -42,7 +42,7 @@ fn a_run_can_be_watched_in_a_browser_after_its_end_too() {
     let folder = tempfile::tempdir().expect("a folder");
     let said = folder.path().join("said");
     let index = folder.path().join("index.json");
-    let mut run = rekindle(["run", "--web", "--crash", "M@40", "--session", "crawl", "--color", "never"]);
+    let mut run = rekindle(["run", "--web", "--crash", "M@40", "--session", "crawl", "--env", "MAX_PAGES=30"]);
     run.arg(example("crawler/crawler.toml")).arg("--env").arg(format!("INDEX={}", index.display()));
     let mut run = Running::start(run.stdout(Stdio::null()).stderr(fs::File::create(&said).expect("writable")));
     let said = || fs::read_to_string(&said).expect("written");
@@ -53,7 +53,7 @@ fn a_run_can_be_watched_in_a_browser_after_its_end_too() {
     browser.open(&format!("{address}#/sessions/crawl"));
     browser.reads("completed");
     browser.reads("was killed by signal 9");
-    browser.reads("crawled 100 addresses");
+    browser.reads("crawled 30 addresses");
     assert_eq!(browser.value(COUNT_UNLABELLED), json!(0));
     for width in [360, 1400] {
         browser.resize(width, 800);
@@ -164,6 +164,6 @@ fn without_a_secret_the_web_ui_serves_only_local_addresses() {
     wait_for("the page", || TcpStream::connect(("127.0.0.1", port)).is_ok());
     let host = format!("Host: localhost:{port}");
     wait_for("a leader", || call(port, "GET /api/v1/sessions", &[&host], "").0 == 200);
-    let rebound = call(port, "GET /api/v1/sessions", &["Host: evil.example", "Sec-Fetch-Site: same-origin"], "");
+    let rebound = call(port, "GET /api/cluster", &["Host: evil.example", "Sec-Fetch-Site: same-origin"], "");
     assert!(rebound.0 == 403 && rebound.2.contains("open the web UI at its IP address"), "{rebound:?}");
 }

@@ -129,6 +129,16 @@ impl AppFile {
         self.roles().into_iter().filter_map(|(name, role)| Some((name, spec(&role)?))).collect()
     }
 
+    /// Gives the workers this temporary directory, unless the app sets one.
+    pub fn use_temporary_directory(&mut self, directory: &Path) -> Result<()> {
+        rekindle_files::ensure_private_dir(directory, &[], rekindle_files::Links::Refused)
+            .with_context(|| format!("cannot create the directory {}", directory.display()))?;
+        let path = directory.to_str().context("the path of the data directory is not UTF-8")?;
+        let mut environment: Variables = self.get("environment").unwrap_or_default();
+        environment.entry("TMPDIR".to_owned()).or_insert_with(|| path.to_owned());
+        self.set("environment", &environment)
+    }
+
     /// Lets a single agent without labels run every role.
     pub fn ignore_placement(&mut self) -> Result<()> {
         let mut roles = self.roles();
