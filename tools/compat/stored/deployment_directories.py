@@ -215,8 +215,10 @@ def _start_at_highest_level(cluster: Scratch) -> None:
 
 
 def _import(cluster: Scratch) -> None:
+    """Skips the sessions that run: they may finish at any moment, and a start under a finished id is refused."""
     for session, file in _FILES.items():
-        cluster.query("session", "start", file, "--session", session)
+        if sessions.show(cluster, session)["status"] == "paused":
+            cluster.query("session", "start", file, "--session", session)
 
 
 def _refusal(cluster: Scratch, file: str) -> str:
