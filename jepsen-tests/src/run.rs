@@ -256,7 +256,9 @@ async fn under_faults(
         history: Arc::clone(&history),
         stop: Arc::clone(&stop_clients),
     };
-    tokio::time::timeout(START_STOP_TIMEOUT, clients.deploy()).await.context("the clients' app is not deployed")??;
+    tokio::time::timeout(START_STOP_TIMEOUT, clients.deploy())
+        .await
+        .context("the clients' apps are not deployed")??;
     let watching = tokio::spawn(watch.clone().run(Arc::clone(bed)));
     let following = tokio::spawn(follow(clients.clone()));
     let asking = tokio::spawn(clients.clone().run(options.clients));

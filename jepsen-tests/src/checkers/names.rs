@@ -13,7 +13,7 @@ pub enum Call {
     Start {
         /// The name.
         name: String,
-        /// The input. A different one under an existing name is rejected.
+        /// Selects one of two apps. A different one under an existing name is rejected.
         variant: u8,
     },
     /// Cancel the session of this name.
@@ -33,7 +33,7 @@ pub enum Call {
 pub enum Answer {
     /// This request has created the session.
     Started,
-    /// A session with the same input exists. An earlier attempt of this request may have created it.
+    /// A session of the same app has the name. An earlier attempt of this request may have created it.
     Found,
     /// This request has cancelled the session.
     Cancelled,
@@ -41,7 +41,7 @@ pub enum Answer {
     SeenOpen,
     /// The read found a cancelled session.
     SeenCancelled,
-    /// Refused: the session with this name has another input.
+    /// Refused: a session of another app has the name.
     Exists,
     /// Refused: the session has ended.
     Ended,
@@ -56,12 +56,12 @@ pub enum Name {
     Absent,
     /// A session that has not ended.
     Open {
-        /// Its input.
+        /// Its app.
         variant: u8,
     },
     /// A session that was cancelled.
     Cancelled {
-        /// Its input.
+        /// Its app.
         variant: u8,
     },
 }

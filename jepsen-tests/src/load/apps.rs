@@ -226,7 +226,7 @@ impl Orders {
     /// Counts the unfinished orders. This includes child sessions, which the clients do not otherwise observe.
     async fn count_unfinished(&self) -> Option<u64> {
         let apps = self.client.list_apps().await.ok()?;
-        let is_other = |name: &str| name == Revision::NAMES.app || Revision::RELAYS.iter().any(|it| it.app == name);
+        let is_other = |name: &str| Revision::NAMES.into_iter().chain(Revision::RELAYS).any(|it| it.app == name);
         let revisions = apps.iter().filter(|app| !is_other(&app.name)).flat_map(|app| &app.revisions);
         // Only the revisions of attached workers have a version.
         let own = revisions.filter(|revision| revision.version.is_empty() != self.workers.are_attached());

@@ -59,9 +59,13 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Deploys the clients' app. It has to precede their requests.
+    /// Deploys the clients' apps. It has to precede their requests.
     pub async fn deploy(&self) -> Result<()> {
-        Workers::Models.deploy(&self.client()?, Revision::NAMES).await
+        let client = self.client()?;
+        for revision in Revision::NAMES {
+            Workers::Models.deploy(&client, revision).await?;
+        }
+        Ok(())
     }
 
     /// Runs `count` clients until they are stopped.
@@ -187,7 +191,7 @@ fn heard(answer: Result<Answer, ClientError>, changes: bool) -> Result<Outcome<A
         Err(ClientError::NoLeader { .. }) => Ok(Outcome::Failed),
         Err(ClientError::OutcomeUnknown { .. }) => Ok(if changes { Outcome::Unknown } else { Outcome::Failed }),
         Err(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION" => Ok(Outcome::Known(Answer::Absent)),
-        Err(ClientError::Refused { reason, .. }) if reason == "INPUT_MISMATCH" => Ok(Outcome::Known(Answer::Exists)),
+        Err(ClientError::Refused { reason, .. }) if reason == "SESSION_EXISTS" => Ok(Outcome::Known(Answer::Exists)),
         Err(ClientError::Refused { reason, .. }) if reason == "SESSION_ENDED" => Ok(Outcome::Known(Answer::Ended)),
         // A shortage refuses only unused names, and the client reports no other overload after an unknown outcome.
         Err(ClientError::Refused { reason, .. }) if super::is_overload(&reason) => Ok(Outcome::Failed),
@@ -196,7 +200,8 @@ fn heard(answer: Result<Answer, ClientError>, changes: bool) -> Result<Outcome<A
 }
 
 fn start(name: &str, variant: u8) -> Result<v1::AppStartRequest> {
-    Ok(v1::AppStartRequest { delay_ms: CENTURY_MS, ..Revision::NAMES.start_request(name, &variant)? })
+    let request = Revision::NAMES[usize::from(variant)].start_request(name, &name)?;
+    Ok(v1::AppStartRequest { delay_ms: CENTURY_MS, ..request })
 }
 
 fn cancel(name: &str) -> v1::AppControlRequest {

@@ -85,8 +85,9 @@ impl Revision {
     pub const RECEIPTS: Revision = Revision::new("receipts", Program::Receipt);
     /// Orders that only take space, and that no checker reads.
     pub const FILLERS: Revision = Revision::new("fillers", Program::Order);
-    /// The app of the sessions that [never run](crate::load::commands).
-    pub const NAMES: Revision = Revision::new("names", Program::Receipt);
+    /// The apps of the sessions that [never run](crate::load::commands), which compete for the same ids.
+    pub const NAMES: [Revision; 2] =
+        [Revision::new("names", Program::Receipt), Revision::new("other-names", Program::Receipt)];
     /// The apps whose roles [log their events](super::relay).
     pub const RELAYS: [Revision; 5] = [
         Revision::new("relay", Program::Relay),
