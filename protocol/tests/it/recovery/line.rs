@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::{Image, RoleId};
+use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_protocol::recovery::line::{Lost, RecoveryLine, RoleRun, Run, recovery_line};
 use rekindle_protocol::recovery::plan::{PlanInput, plan};
 use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
@@ -239,5 +240,23 @@ fn line_is_the_greatest_of_all_valid_cuts() {
         let cases = cases.get();
         println!("{cases} cases; {} spread to some roles, {} to all", spread.get(), everybody.get());
         assert!(spread.get() > cases / 10, "too few interesting cases");
+    }
+}
+
+#[test]
+fn the_exhaustive_search_catches_a_wrong_line() {
+    let agrees = |seed| {
+        let mut rng = Rng::new(seed);
+        let shape = Shape::random(&mut rng);
+        let image = protocol(&mut rng, shape);
+        let case = random_case(&mut rng, &image);
+        let run = run_of(&image, &case);
+        check_line(&case, &case.greatest(), &recovery_line(&run).expect("a run of the protocol"));
+        stable_line(run) == Ok(case.stable().into_iter().map(|position| position as u64).collect())
+    };
+    let all_agree = || std::panic::catch_unwind(|| (0..200).all(agrees)).unwrap_or(false);
+    assert!(all_agree());
+    for mutant in [Mutant::LineOffByOne, Mutant::StableLineTooHigh] {
+        assert!(!mutants::with(mutant, all_agree), "{mutant:?} was not caught");
     }
 }
