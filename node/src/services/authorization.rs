@@ -392,6 +392,11 @@ impl Caller {
         self.operation.as_deref()
     }
 
+    /// Whether the caller's access can end during a call.
+    pub(crate) fn has_token(&self) -> bool {
+        matches!(self.who, Principal::Bearer(..))
+    }
+
     /// Whether the cluster requires no authentication.
     pub(crate) fn is_anonymous(&self) -> bool {
         matches!(self.who, Principal::Anonymous)

@@ -15,7 +15,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::session::{Outputs, Phase};
 use rekindle_statemachine::ids::{Generation, SessionId};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::lookup::{self, Found};
@@ -33,6 +33,8 @@ use crate::state::app_hub::{Interest, Subscription};
 /// try another node without giving up.
 const ISOLATED_WAIT: Duration = Duration::from_secs(7);
 const MAX_ABANDONED_WAITS: usize = 65_536;
+/// How often a wait for an idle session checks that its token is still valid.
+const TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) struct Follower {
     cluster: Arc<ClusterService>,
@@ -86,7 +88,8 @@ impl Follower {
         lookup::generation(&self.cluster, &self.id, Some(self.generation)).map(|_| finished)
     }
 
-    /// Waits for the session to change. Fails if this node loses its leadership or its quorum, so that the client finds the new leader.
+    /// Waits for the session to change. Fails if this node loses its leadership or its quorum, so that the client finds the new leader,
+    /// and if the caller's token is revoked or expires.
     pub(crate) async fn changed(&mut self) -> Result<(), RequestError> {
         let deposed = async { drop(self.leadership.wait_for(|now| !matches!(now, Leadership::Leading { .. })).await) };
         tokio::select! {
@@ -95,6 +98,7 @@ impl Follower {
             () = deposed => Err(self.cluster.consensus.not_leading()),
             () = stays_isolated(self.cluster.consensus.isolation()) => Err(self.cluster.consensus.not_leading()),
             () = self.cluster.stop.cancelled() => Err(stopping()),
+            refusal = loses_access(&self.caller), if self.caller.has_token() => Err(refusal),
         }
     }
 
@@ -120,6 +124,15 @@ impl Follower {
                 }
             });
         batches.try_flatten().boxed()
+    }
+}
+
+async fn loses_access(caller: &Caller) -> RequestError {
+    loop {
+        sleep(TOKEN_CHECK_INTERVAL).await;
+        if let Err(refusal) = caller.access() {
+            return refusal;
+        }
     }
 }
 
