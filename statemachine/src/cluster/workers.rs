@@ -1,9 +1,9 @@
-//! The settings of worker processes that both engines pass on to agents.
+//! The settings of worker processes that the cluster passes on to agents.
 
 use serde::{Deserialize, Serialize};
 
 /// The most standbys of a role on one agent.
-pub const MAX_STANDBY: u16 = 16;
+pub(crate) const MAX_STANDBY: u16 = 16;
 
 /// Resource limits for a worker and its descendants. `None` means unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
