@@ -49,7 +49,7 @@ def test_run_fails_at_a_pause_and_resumes_with_fixed_code(tmp_path):
 
 @pytest.mark.parametrize(
     ("flags", "message"),
-    [(["--input", "{"], "--input is not JSON"), (["--crash", "shop@1"], "--crash applies to deployment files")],
+    [(["--input", "{"], "--input is not JSON"), (["--crash", "nobody@1"], "no role `nobody`")],
 )
 def test_run_refuses_wrong_usage(tmp_path, flags, message):
     assert message in cli("run", write_app(tmp_path), *flags, status=2).stderr
@@ -84,9 +84,11 @@ def test_deploy_bundles_the_code_and_nothing_private(dev, tmp_path):
     (tmp_path / ".gitignore").write_text("*.log\n/notes/\n")
     (tmp_path / "lib/.rekindleignore").write_text("!keep.log\n")
     deploy = ["deploy", file, "--env", "REGION=eu"]
-    assert dev.json(*deploy) == {"app": "bundled", "revision": 1, "created": True}
+    first = dev.json(*deploy)
+    assert first == {"app": "bundled", "revision": 1, "version": first["version"], "created": True}
+    assert first["version"].startswith("code-")
     os.utime(file, (1, 1))
-    assert dev.json(*deploy) == {"app": "bundled", "revision": 1, "created": False}
+    assert dev.json(*deploy) == first | {"created": False}
 
     with open(tmp_path / "weights.bin", "wb") as weights:
         weights.truncate(1 << 30)
@@ -115,7 +117,7 @@ def test_session_commands(dev, id):
     dev.cli("session", "pause", id, "--reason", "on hold")
     assert "on hold" in dev.cli("session", "result", id, status=1).stderr
     dev.cli("session", "resume", id)
-    assert "--generation applies" in dev.cli("session", "cancel", id, "--generation", "1", status=2).stderr
+    assert ", not 1" in dev.cli("session", "cancel", id, "--generation", "1", status=1).stderr
     dev.cli("session", "signal", id, "--role", "manager", "approve", '"fine"')
     assert json.loads(dev.cli("session", "result", id).stdout)["note"] == "fine"
 
