@@ -26,11 +26,13 @@ def test_a_row_has_the_value_with_its_unit_and_the_whole_comment():
     source = (
         "/// One line,\n/// and [`KEEP_MS`].\npub const ID_BYTES: usize = 64 * 1_024;\n"
         "/// Age.\npub const KEEP_MS: u64 = 10 * 60_000;\n"
+        "/// Two.\npub const PAIR_BYTES: usize = ID_BYTES + ID_BYTES;\n"
         "pub struct Limits {\n    /// Logs.\n    pub logs: usize,\n}\n"
-        "Limits {\n    logs: 1 << 12,\n}\n"
+        "Limits { logs: 1 << 12 }\n"
     )
     assert limits.table(source).splitlines()[2:] == [
         "| `ID_BYTES` | 64 KiB | One line, and `KEEP_MS`. |",
         "| `KEEP_MS` | 10 min | Age. |",
+        "| `PAIR_BYTES` | 128 KiB | Two. |",
         "| `logs` | 4,096 | Logs. |",
     ]
