@@ -15,4 +15,4 @@ export interface ServeOptions extends ClientOptions {
   maxSteps?: number;
 }
 
-export interface RunOptions extends Omit<ServeOptions, "timeout">, StartOptions {}
+export interface RunOptions extends Omit<ServeOptions, "timeout">, Omit<StartOptions, "version"> {}

@@ -37,7 +37,7 @@ def _outer_call() -> Call | None:
 
 @functools.cache
 def _follow_thread_pools() -> None:
-    original = ThreadPoolExecutor.submit
+    original: Callable[..., Future[Any]] = ThreadPoolExecutor.submit
 
     def run_for(outer: Call, task: Callable[[], Any]) -> Any:
         token = _submitter.set(outer)
