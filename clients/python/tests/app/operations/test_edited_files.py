@@ -97,7 +97,7 @@ def test_a_cluster_without_a_secret_admits_only_its_owner(home, tmp_path):
         def status(user, path):
             return int(exchange(user, web, f"GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n".encode()).split()[1])
 
-        for path in "/api/v1/sessions", "/api/sessions":
+        for path in "/api/v1/sessions", "/api/cluster":
             assert (status(0, path), status(NOBODY, path)) == (200, 403)
         link = "/api/v1/callbacks/unknown/" + "0" * 32
         assert status(NOBODY, link) == status(0, link) != 403

@@ -135,6 +135,8 @@ def test_a_failed_order_is_forked_at_its_failed_step_onto_a_fixed_revision(clust
         original.result(TIMEOUT)
     before, status = effects(tmp_path), original.status()
     assert "refund" in before
+    # The previous revision stays for a rollback, so only the second deploy removes the original's.
+    deploy(cluster, tmp_path, "fork", on_divergence="rollback")
     deploy(cluster, tmp_path, "fork")
 
     with pytest.raises(rekindle.InvalidRequest, match="--upgrade"):
