@@ -393,6 +393,12 @@ impl DeploymentFile {
         Ok(roles.map(policy).collect())
     }
 
+    /// Whether its roles recover as an SDK's do, and so neither count borders nor resume in any state.
+    pub fn recovers_like_an_sdk(&self) -> bool {
+        let counts_borders = matches!(self.checkpoint_every, CheckpointEvery::Borders(count) if count.get() > 1);
+        self.has_app_defaults(false) && !counts_borders && self.roles.values().all(|role| role.mode != Mode::Stateless)
+    }
+
     /// Whether the file has the defaults of an SDK's app: its roles replay, and checkpoint when the agent asks. `lacks_machines` is set
     /// if its protocol has no plain state machines.
     fn has_app_defaults(&self, lacks_machines: bool) -> bool {

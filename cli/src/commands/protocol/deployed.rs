@@ -70,7 +70,7 @@ fn from_deployment(path: &Path, args: &RecoveryOptions) -> Result<Subject> {
     let file = DeploymentFile::read(path)?;
     let folder = path.parent().unwrap_or(Path::new(""));
     let program = file.program(folder, &args.sizes.by_family())?;
-    let Ok(image) = program.compile(file.name.as_deref()) else {
+    let Some(image) = program.compile(file.name.as_deref()).ok().filter(|_| !file.recovers_like_an_sdk()) else {
         let roles = as_app::nondeterministic_roles(path, &file)?;
         let policies = roles.into_iter().map(|role| (role, Policy::Checkpoint)).collect();
         return of_app(&program, file.name.as_deref(), policies);

@@ -97,7 +97,7 @@ def test_the_planners_failure_rolls_back_the_coder_and_not_the_librarian(command
 
 @pytest.mark.parametrize(
     ("setting", "expected"),
-    [("", {"planner"}), ('mode = "checkpoint"', {"planner", "coder"}), ('mode = "stateless"', {"planner", "coder"})],
+    [("", {"planner"}), ('mode = "checkpoint"', {"planner", "coder"}), ('mode = "stateless"', {"planner"})],
 )
 def test_a_deployment_file_that_runs_as_an_app_has_the_modes_of_that_app(commands, team, setting, expected):
     team.with_suffix(".scr").write_text(team.read_text().split('"""')[1])
