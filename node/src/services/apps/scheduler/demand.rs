@@ -14,7 +14,7 @@ use rekindle_statemachine::apps::session::Binding;
 
 /// The roles that have not started, start on demand, and belong to a service without any worker.
 ///
-/// A service that has never attached does not count, because the revision lacks its recovery policy.
+/// A service that has never attached does not count, because the revision lacks its recovery policy. A candidate is no worker.
 pub(crate) fn dormant_roles<'a>(
     apps: &Apps,
     (spec, binding): (&'a RevisionSpec, &Binding),
@@ -28,7 +28,7 @@ pub(crate) fn dormant_roles<'a>(
             && !spec.leads_with(role)
             && !binding.versions.contains_key(*role)
             && rollout.versions().iter().any(|version| version.roles.contains(*role))
-            && !services.iter().any(|service| service.app == spec.app && service.has_role(role))
+            && !services.iter().any(|it| it.app == spec.app && it.candidate.is_none() && it.has_role(role))
     };
     spec.roles_with_code().filter(is_dormant).collect()
 }
