@@ -28,10 +28,11 @@ use rekindle_console::terminal::output::{Output, Tone, shown};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1::found_session::Kind;
 use rekindle_proto::v1::{self, AppAction};
-use rekindle_rpc::Client;
+use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::printable::positional;
 use serde::Serialize;
 use serde_json::json;
+use tonic::Code;
 
 use super::{read_payload, text, watch};
 use crate::args::apps::{AppSession, Stop};
@@ -228,7 +229,8 @@ async fn run_on_one(command: &Session, client: &Client, output: &Output) -> Resu
     let (id, generation) = subject(command);
     let summary = find(client, id).await?;
     if let Some(wanted) = generation.filter(|wanted| *wanted != summary.generation) {
-        bail!("session {} has generation {}, not {wanted}", shown(id), summary.generation);
+        let message = format!("session {} has generation {}, not {wanted}", shown(id), summary.generation);
+        bail!(ClientError::Refused { code: Code::FailedPrecondition, reason: "STALE_GENERATION".to_owned(), message });
     }
     let details = || client.get_app_session(id);
     match command {
