@@ -35,6 +35,8 @@ def cluster(tmp_path_factory):
     """Deploys each file only once. `admin` is its client."""
     with Dev(APPS / "scenarios.py") as cluster, cluster.client() as cluster.admin, contextlib.ExitStack() as workers:
         if IS_ATTACHED:
+            # No worker may serve a deployed app.
+            cluster.cli("app", "delete", "scenarios-python")
             cluster.deploy = functools.partial(attach, cluster, workers, tmp_path_factory.mktemp("workers"))
         cluster.deploy = functools.cache(cluster.deploy)
         yield cluster

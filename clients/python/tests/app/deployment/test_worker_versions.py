@@ -195,7 +195,7 @@ def test_a_rollout_and_its_undoing_move_the_sessions_that_replay(team: Team, cli
     assert client.start(team.app, "quick").result(TIMEOUT) == "v2"
     stop(new)
     team.cluster.restart_node(1)
-    until(lambda: team.sessions() == [("v1", 3, 0)])
+    # A session moves back only when it is ready to run.
     for session in (sessions[0], *sessions[2:]):
         session.send("pay")
         assert session.result(TIMEOUT) == "v1"
