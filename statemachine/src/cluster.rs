@@ -1,4 +1,4 @@
-//! The state that both engines share: agents, leases, tokens and feature levels.
+//! The state of the cluster itself: agents, leases, tokens and feature levels.
 
 pub mod access;
 pub(crate) mod agents;

@@ -9,8 +9,8 @@
 //! * effects may be lost with a leader: [`StateMachine::outstanding`] returns every directive that is still
 //!   outstanding.
 //!
-//! Modules form layers, each of which uses only those before it: ids and limits, `reply`, `cluster`, the two engines ([`apps`], for
-//! applications, and `deployment`, for deployment files), [`command`], the [`machine`] that dispatches entries, and its [`codec`].
+//! Modules form layers, each of which uses only those before it: ids and limits, `reply`, `cluster`, the sessions ([`apps`], and
+//! `deployment` for those that earlier releases stored), [`command`], the [`machine`] that dispatches entries, and its [`codec`].
 
 pub mod apps;
 pub mod backoff;

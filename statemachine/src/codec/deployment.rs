@@ -1,4 +1,4 @@
-//! Layouts of the deployment engine: quoted reasons, and the fields of roles that format 7 stores after the sessions, so that sessions keep the
+//! Layouts of stored deployments: quoted reasons, and the fields of roles that format 7 stores after the sessions, so that sessions keep the
 //! encoding of earlier formats.
 
 use std::num::NonZeroU64;
