@@ -15,4 +15,5 @@ export interface ServeOptions extends ClientOptions {
   maxSteps?: number;
 }
 
-export interface RunOptions extends Omit<ServeOptions, "timeout">, Omit<StartOptions, "version"> {}
+/** `version` names the code in this process, as it does for `serve`, so it has to be a string. */
+export interface RunOptions extends Omit<ServeOptions, "timeout" | "version">, StartOptions {}

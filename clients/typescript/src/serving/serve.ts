@@ -123,10 +123,11 @@ App.prototype.run = async function (workflow, input, options = {}) {
   if (!(workflow instanceof App) || (workflow.parent ?? workflow) !== (this.parent ?? this)) {
     throw new UsageError(`the first argument of \`run\` must be app \`${this.name}\` or one of its workflows`);
   }
-  const { id, timeout, delay, sizes, key, priority, debounce, labels, signal, reuse: given, ...serving } = options;
+  const { id, timeout, delay, sizes, key, priority, debounce, labels, signal, reuse: given, version, ...serving } = options;
+  if (typeof version === "object") throw new UsageError("`run` serves every role itself, so its `version` must be a string");
   // Without an input, the call continues the session that has the id.
   const reuse = given ?? (input === undefined ? "existing" : undefined);
-  const client = await serve(this.parent ?? this, serving, undefined, randomInt(1, 2 ** 48));
+  const client = await serve(this.parent ?? this, { ...serving, version }, undefined, randomInt(1, 2 ** 48));
   try {
     const handle = await client.start(workflow, input, { id, timeout, delay, sizes, key, priority, debounce, labels, signal, reuse });
     return await client.attend(handle.id, () => handle.result({ orPaused: true }));
