@@ -105,6 +105,30 @@ def test_a_role_that_repeats_a_step_after_a_lost_reply_has_one_effect():
     assert rules([call(recovery="lookup", trouble="lost", troubles=1, repeats=2)], [lost, A], [A], "replay") == ["twice"]
 
 
+def test_only_a_second_call_of_the_program_runs_a_doubtful_step_again():
+    step, lost = call(recovery="lookup", trouble="lost", troubles=1), [("effect", A), ("error", None, 1)]
+    assert rules([step, step], [*lost, A], ["error", A], "replay") == []
+    assert "twice" in rules([step], [*lost, A], [A], "replay")
+    assert "twice" in rules([step, step], [*lost, *lost, A], ["error", A], "replay")
+    assert "twice" in rules([step, step], [("effect", A), A], ["error", A], "replay")
+
+
+@pytest.mark.parametrize(("trouble", "is_in_order"), [("lost", True), ("reset", False)])
+def test_only_a_call_that_continues_a_doubt_may_have_acted_before_the_steps_in_between(trouble, is_in_order):
+    step = call(trouble=trouble, troubles=1)
+    assert ("order" not in rules([step, call(2), step], [A, B], ["error", B, A], "replay")) == is_in_order
+    assert "order" in rules([call(2), step, step], [A, B], [B, "error", A], "replay")
+
+
+def test_a_stop_may_list_only_an_error_that_was_passing_through_a_cleanup():
+    steps, ledger = [call(reversible=True)], [A, ("undo", A)]
+    error = [Report("main", "error", "a planned failure")]
+    assert rules(steps, [*ledger, ("raise",), ("finally",)], orphans=error) == []
+    assert rules(steps, [*ledger, ("finally",)], orphans=error) == ["needless report"]
+    assert rules(steps, [*ledger, ("raise",), ("finally",), ("variant", 0)], orphans=error) == ["needless report"]
+    assert rules(steps, [*ledger, ("raise",), ("finally",)], orphans=[REPORT]) == ["needless report"]
+
+
 def test_a_lost_reply_is_no_plain_failure():
     steps, lost = [call(reversible=True, trouble="lost", troubles=1)], ("effect", A)
     assert rules(steps, [lost], ["error"], "replay", failed=[(REPORT, 1)]) == ["doubt"]
