@@ -11,7 +11,7 @@ import { explanation, statusBadge } from "./status.js";
 /**
  * @typedef {import("./api.js").Summary} Summary
  * @typedef {import("./api.js").Act} Act
- * @typedef {{search: string, app: string, version: string, status: string, label: string, since: string, from: string, until: string}} Filter
+ * @typedef {{search: string, app: string, version: string, status: string, label: string, since: string, from: string, until: string, ended_since: string, ended_until: string}} Filter
  * @typedef {{sessions: Summary[], next_page_token: string | null}} AppPage
  * @typedef {{status: string, started: number, cells: import("../elements.js").Child[]}} Row
  */
@@ -51,7 +51,7 @@ export class Search {
   /** @param {URLSearchParams} query */
   constructor(query) {
     const value = (/** @type {string} */ name) => query.get(name) ?? "";
-    this.#filter = { search: value("search"), app: value("app"), version: value("version"), status: value("status"), label: value("label"), since: value("since"), from: value("from"), until: value("until") };
+    this.#filter = { search: value("search"), app: value("app"), version: value("version"), status: value("status"), label: value("label"), since: value("since"), from: value("from"), until: value("until"), ended_since: value("ended_since"), ended_until: value("ended_until") };
   }
 
   async look() {
@@ -145,6 +145,8 @@ export class Search {
       field("Started", select("since", PERIODS)),
       field("Started from", time("from")),
       field("Started before", time("until")),
+      field("Ended from", time("ended_since")),
+      field("Ended before", time("ended_until")),
     );
   }
 }
@@ -153,10 +155,11 @@ export class Search {
 function criteria(filter) {
   const recent = Number(filter.since) > 0 ? Math.round(Date.now() - Number(filter.since) * 1000) : 0;
   const since_ms = Math.max(0, recent, Date.parse(filter.from) || 0) || "";
-  const until_ms = Number.isNaN(Date.parse(filter.until)) ? "" : Math.max(1, Date.parse(filter.until));
+  const limit = (/** @type {string} */ time) => (Number.isNaN(Date.parse(time)) ? "" : Math.max(1, Date.parse(time)));
+  const times = { since_ms, until_ms: limit(filter.until), ended_since_ms: limit(filter.ended_since), ended_until_ms: limit(filter.ended_until) };
   // A comma starts another label only before `name=`. A name without a value is ignored, because it is still being typed.
   const label = filter.label.split(/,(?=[^,]*=)/).map((pair) => pair.trim()).filter((pair) => pair.includes("="));
-  return { search: filter.search.trim(), app: filter.app, version: filter.version.trim(), since_ms, until_ms, label };
+  return { search: filter.search.trim(), app: filter.app, version: filter.version.trim(), ...times, label };
 }
 
 /**

@@ -188,13 +188,15 @@ def test_orders_are_started_explained_and_answered(dev, page):
 def test_the_list_takes_a_range_of_time(dev, page):
     dev.admin.start("counter.report", id="in-range").result(TIMEOUT)
     page.click("Sessions")
-    for label, outside in (("Started from", "2999-01-01T00:00"), ("Started before", "2001-01-01T00:00")):
+    labels = ("Started from", "Started before", "Ended from", "Ended before")
+    for label in labels:
+        outside = "2999-01-01T00:00" if label.endswith("from") else "2001-01-01T00:00"
         page.fill(label, outside)
         page.reads("No session matches")
         page.fill(label, "2999-01-01T00:00" if outside < "2999" else "2001-01-01T00:00")
         page.reads("in-range", "#of-apps")
     page.check("range")
-    for label in ("Started from", "Started before"):
+    for label in labels:
         page.fill(label, "")
 
 
