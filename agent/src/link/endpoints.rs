@@ -1,8 +1,12 @@
 //! Finds the leader: tries every endpoint in turn, quickly, until one of them grants the lease.
+//!
+//! A follower may relay the stream, which adds a hop to every commit. So the search for a direct one continues beside it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use rekindle_net::backoff::Backoff;
 use rekindle_net::relaying::disable_relay;
 use rekindle_net::transport::Dialer;
@@ -42,6 +46,9 @@ const SLOW_SEARCH_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The number of rounds in which only a direct connection to the leader is accepted; about as long as an election.
 const DIRECT_ROUNDS: u32 = 3;
+/// Delay between the rounds in which an agent whose stream may be relayed looks for the leader.
+const INITIAL_SHORTCUT_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_SHORTCUT_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The fallback endpoints are tried once in this many rounds even if a preferred one responds, since that node may have
 /// been removed.
@@ -86,6 +93,14 @@ pub(crate) struct Attached {
     pub(crate) hello_at: Moment,
     /// For further streams to the same node.
     pub(crate) route: Route,
+    endpoint: String,
+    relays: RelayPolicy,
+}
+
+impl Attached {
+    pub(crate) fn may_be_relayed(&self) -> bool {
+        self.relays == RelayPolicy::Allow
+    }
 }
 
 /// A search for the leader. A slow one is logged once, and so is its end.
@@ -177,7 +192,7 @@ impl Endpoints {
                 let endpoint = fallback.unwrap_or_else(|| self.next());
                 match tokio::time::timeout(attempt_timeout.current(), self.try_one(&endpoint, hello, relays)).await {
                     Ok(Ok(attached)) => {
-                        self.current = Some(endpoint);
+                        self.adopt(&attached);
                         search.end();
                         return attached;
                     }
@@ -207,6 +222,31 @@ impl Endpoints {
                 self.pause().await;
             }
         }
+    }
+
+    /// Makes the node of this stream the current one.
+    pub(crate) fn adopt(&mut self, attached: &Attached) {
+        self.current = Some(attached.endpoint.clone());
+    }
+
+    /// Attaches to the leader directly, once it is reachable at another endpoint than the current one. That replaces the current stream.
+    pub(crate) fn shortcut(&mut self, hello: v1::Hello) -> BoxFuture<'static, Attached> {
+        let mut others = self.known.clone();
+        others.retain(|endpoint| Some(endpoint) != self.current.as_ref());
+        let routes: Vec<_> = others.into_iter().filter_map(|it| Some((self.route(&it).ok()?, it))).collect();
+        let search = async move {
+            let mut backoff = Backoff::new(INITIAL_SHORTCUT_BACKOFF, MAX_SHORTCUT_BACKOFF);
+            loop {
+                tokio::time::sleep(backoff.next_wait()).await;
+                for (route, endpoint) in &routes {
+                    let attempt = open(endpoint, route.clone(), &hello, RelayPolicy::Deny);
+                    if let Ok(Ok(attached)) = tokio::time::timeout(MAX_ATTACH_TIMEOUT, attempt).await {
+                        return attached;
+                    }
+                }
+            }
+        };
+        search.boxed()
     }
 
     /// Handles a node's rejection, which may name the leader. Returns whether the cluster refuses this agent; each new
@@ -267,21 +307,11 @@ impl Endpoints {
     }
 
     async fn try_one(&mut self, endpoint: &str, hello: &v1::Hello, relays: RelayPolicy) -> Result<Attached, Status> {
-        let channel = self.channel(endpoint)?;
-        let route = Route { channel: channel.clone(), credential: self.dialer.credential.clone() };
-        let (sender, outgoing) = mpsc::channel(SEND_QUEUE_CAPACITY);
-        let hello_at = Moment::now();
-        let greeting = v1::AgentMessage { kind: Some(Kind::Hello(hello.clone())) };
-        sender.try_send(greeting).map_err(|error| Status::internal(error.to_string()))?;
-        let mut client = AgentsClient::with_interceptor(channel, self.dialer.credential.clone())
-            .max_decoding_message_size(MAX_ORDER_BYTES);
-        let mut request = Request::new(ReceiverStream::new(outgoing));
-        if relays == RelayPolicy::Deny {
-            disable_relay(&mut request);
-        }
-        let mut receiver = client.attach(request).await?.into_inner();
-        let first = receiver.message().await?.ok_or_else(|| Status::unavailable("the stream closed immediately"))?;
-        Ok(Attached { sender, receiver, first, hello_at, route })
+        open(endpoint, self.route(endpoint)?, hello, relays).await
+    }
+
+    fn route(&mut self, endpoint: &str) -> Result<Route, Status> {
+        Ok(Route { channel: self.channel(endpoint)?, credential: self.dialer.credential.clone() })
     }
 
     fn channel(&mut self, endpoint: &str) -> Result<Channel, Status> {
@@ -299,6 +329,22 @@ impl Endpoints {
         self.channels.insert(endpoint.to_owned(), channel.clone());
         Ok(channel)
     }
+}
+
+async fn open(endpoint: &str, route: Route, hello: &v1::Hello, relays: RelayPolicy) -> Result<Attached, Status> {
+    let (sender, outgoing) = mpsc::channel(SEND_QUEUE_CAPACITY);
+    let hello_at = Moment::now();
+    let greeting = v1::AgentMessage { kind: Some(Kind::Hello(hello.clone())) };
+    sender.try_send(greeting).map_err(|error| Status::internal(error.to_string()))?;
+    let mut client = AgentsClient::with_interceptor(route.channel.clone(), route.credential.clone())
+        .max_decoding_message_size(MAX_ORDER_BYTES);
+    let mut request = Request::new(ReceiverStream::new(outgoing));
+    if relays == RelayPolicy::Deny {
+        disable_relay(&mut request);
+    }
+    let mut receiver = client.attach(request).await?.into_inner();
+    let first = receiver.message().await?.ok_or_else(|| Status::unavailable("the stream closed immediately"))?;
+    Ok(Attached { sender, receiver, first, hello_at, route, endpoint: endpoint.to_owned(), relays })
 }
 
 fn strip_scheme(endpoint: &str) -> String {

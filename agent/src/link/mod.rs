@@ -16,6 +16,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use rekindle_blobs::Blobs;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Dialer;
@@ -95,6 +96,8 @@ enum StreamEnd {
     Dismissed(String),
     /// Another process of this name has the lease, at this address.
     Superseded(String),
+    /// This direct stream has replaced a relayed one.
+    Replaced(Box<Attached>),
 }
 
 impl Link {
@@ -125,14 +128,17 @@ impl Link {
 
     /// Keeps the link up until this future is dropped, or the agent must stop.
     pub(crate) async fn run(&mut self) -> AgentError {
+        let mut next = None;
         loop {
-            let hello = self.hello();
-            let lapse = self.lapses_at();
-            let end = tokio::select! {
-                attached = self.endpoints.attach(&hello) => self.serve(attached).await,
-                () = at(lapse) => StreamEnd::Lapsed,
+            let end = match next.take() {
+                Some(attached) => self.serve(attached).await,
+                None => self.attach_and_serve().await,
             };
             match end {
+                StreamEnd::Replaced(attached) => {
+                    self.endpoints.adopt(&attached);
+                    next = Some(*attached);
+                }
                 StreamEnd::Broken => self.endpoints.pause().await,
                 StreamEnd::Refused => self.back_off().await,
                 StreamEnd::Lapsed => self.suspend(),
@@ -142,6 +148,15 @@ impl Link {
                 }
                 StreamEnd::Superseded(address) => return AgentError::Superseded { agent: self.agent.clone(), address },
             }
+        }
+    }
+
+    async fn attach_and_serve(&mut self) -> StreamEnd {
+        let hello = self.hello();
+        let lapse = self.lapses_at();
+        tokio::select! {
+            attached = self.endpoints.attach(&hello) => self.serve(attached).await,
+            () = at(lapse) => StreamEnd::Lapsed,
         }
     }
 
@@ -227,7 +242,8 @@ impl Link {
     }
 
     async fn serve(&mut self, attached: Attached) -> StreamEnd {
-        let Attached { sender, mut receiver, first, hello_at, route } = attached;
+        let may_be_relayed = attached.may_be_relayed();
+        let Attached { sender, mut receiver, first, hello_at, route, .. } = attached;
         self.lease.attached(hello_at);
         // This agent may have missed the end of its drain. If it is still being drained, the leader resends the directive.
         self.apps.set_draining(false);
@@ -235,6 +251,8 @@ impl Link {
             return end;
         }
         self.apps.attach(Host { agent: self.agent.clone(), instance: self.instance }, route);
+        let hello = self.hello();
+        let mut shortcut = if may_be_relayed { self.endpoints.shortcut(hello) } else { std::future::pending().boxed() };
         loop {
             let renew_at = self.lease.renew_at(self.apps.session_count() > 0);
             let renew = renew_at.is_some_and(|at| at <= Instant::now());
@@ -247,6 +265,7 @@ impl Link {
                     // The stream is probably intact, and a new one would add to the load.
                     self.suspend();
                 }
+                direct = &mut shortcut => return StreamEnd::Replaced(Box::new(direct)),
                 message = receiver.message() => match message {
                     Ok(Some(message)) => {
                         self.lease.on_message(Instant::now());

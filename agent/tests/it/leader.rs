@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::Stream;
+use rekindle_net::relaying;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as AgentMessageKind;
@@ -33,6 +34,8 @@ struct State {
     ttl_ms: u64,
     grants: AtomicBool,
     refuses: AtomicBool,
+    is_unreachable: AtomicBool,
+    is_follower: AtomicBool,
     dead: CancellationToken,
     news: Notify,
     received: Mutex<Received>,
@@ -69,6 +72,16 @@ impl Leader {
     /// Sets whether hellos are rejected with a non-retryable error.
     pub(crate) fn refuse(&self, refuses: bool) {
         self.state.refuses.store(refuses, Ordering::SeqCst);
+    }
+
+    /// Sets whether new streams fail.
+    pub(crate) fn cut_off(&self, is_unreachable: bool) {
+        self.state.is_unreachable.store(is_unreachable, Ordering::SeqCst);
+    }
+
+    /// Accepts only the streams that may be relayed from now on.
+    pub(crate) fn follow(&self) {
+        self.state.is_follower.store(true, Ordering::SeqCst);
     }
 
     /// Simulates a crash: all streams break, and no new ones are accepted.
@@ -135,8 +148,11 @@ impl Agents for Service {
         &self,
         request: Request<Streaming<v1::AgentMessage>>,
     ) -> Result<Response<Self::AttachStream>, Status> {
-        if self.0.dead.is_cancelled() {
-            return Err(Status::unavailable("nobody is here"));
+        if self.0.dead.is_cancelled() || self.0.is_unreachable.load(Ordering::SeqCst) {
+            return Err(Status::unavailable("the node is unreachable"));
+        }
+        if self.0.is_follower.load(Ordering::SeqCst) && relaying::is_marked(request.metadata().as_ref()) {
+            return Err(Status::unavailable("the node is a follower"));
         }
         let (say, said) = mpsc::channel(256);
         let state = Arc::clone(&self.0);

@@ -100,6 +100,22 @@ async fn an_agent_keeps_its_lease_under_the_next_leader() {
 }
 
 #[tokio::test]
+async fn an_agent_leaves_its_relay_once_the_leader_is_reachable() {
+    let follower = Leader::start(1, LEASE).await;
+    let leader = Leader::start(2, LEASE).await;
+    follower.follow();
+    leader.cut_off(true);
+    let mut host = Host::with(config("one", &[&follower.address, &leader.address])).await;
+    host.event(|event| *event == LocalEvent::LeaderChanged { node: NodeId(1) }).await;
+    leader.cut_off(false);
+    host.event(|event| *event == LocalEvent::LeaderChanged { node: NodeId(2) }).await;
+    let relayed = follower.hello("one", 0).await;
+    let direct = leader.hello("one", 0).await;
+    assert_eq!([direct.instance, direct.held_instance], [relayed.instance; 2]);
+    host.agent.shutdown().await;
+}
+
+#[tokio::test]
 async fn a_data_directory_serves_one_agent() {
     let leader = Leader::start(1, LEASE).await;
     let data = tempfile::tempdir().unwrap();
