@@ -20,4 +20,4 @@ mod journal;
 mod session;
 mod supervisor;
 
-pub use hosting::{Disconnection, Effect, Engine, ProcessId, Remote, StepCounts, handover};
+pub use hosting::{Disconnection, Effect, Engine, ParkingLimits, ProcessId, Remote, StepCounts, handover};

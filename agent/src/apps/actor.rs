@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
-use rekindle_app_core::{Effect, Engine, ProcessId};
+use rekindle_app_core::{Effect, Engine, ParkingLimits, ProcessId};
 use rekindle_proto::v1::WorkerLaunch;
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
@@ -96,7 +96,7 @@ impl Actor {
         let engine = if store.is_some() { Engine::with_blob_store() } else { Engine::default() };
         let events = mpsc::channel(INPUT_QUEUE_CAPACITY);
         let actor = Actor {
-            engine: engine.on_agent(&host.agent.0).with_probes(),
+            engine: engine.on_agent(&host.agent.0).with_probes().with_parking(ParkingLimits::default()),
             delegations: Delegations::new(host.agent.clone(), environment.grants.clone(), tasks.clone()),
             remote: RemoteWorkers::new(environment.dialer.clone(), events.0.clone()),
             attached: Bridge::new(roster),

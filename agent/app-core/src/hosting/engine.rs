@@ -22,6 +22,7 @@ use super::handover::{Heir, Item, WorkerInfo};
 use super::host::Host;
 use super::hosted::{HostedSession, Placement};
 use super::late::Undoings;
+use super::parking::{self, ParkingLimits};
 use super::spread::Spread;
 use super::{
     Effect, ProcessId, StepCounts, copies, editions, handover, inheritance, leases, outputs, places, remote, stalls,
@@ -60,6 +61,13 @@ impl Engine {
     #[must_use]
     pub fn on_agent(self, agent: &str) -> Self {
         Engine { host: Host { agent: agent.to_owned(), ..self.host }, ..self }
+    }
+
+    /// Keeps the instances of some evicted sessions, which then continue without a replay.
+    #[must_use]
+    pub fn with_parking(mut self, limits: ParkingLimits) -> Self {
+        self.host.parking.limits = Some(limits);
+        self
     }
 
     pub fn session_count(&self) -> usize {
@@ -143,6 +151,9 @@ impl Engine {
             return self.notify((generation, epoch), assignment.notices, now);
         }
         self.remove(generation, now);
+        if let Some(hosted) = parking::reclaim(&mut self.host, &assignment) {
+            return self.unpark(hosted, assignment);
+        }
         let Some(spec) = self.host.pools.spec(revision).and_then(|it| it.workflow(&assignment.workflow)).cloned()
         else {
             return;
@@ -160,6 +171,9 @@ impl Engine {
         if self.has_blob_store {
             session.use_blob_store();
         }
+        if let Some(bytes) = self.host.parking.threshold(&spec) {
+            session.park_from(bytes);
+        }
         if self.draining {
             session.residence.release(Release::Moved);
         }
@@ -175,6 +189,19 @@ impl Engine {
         self.host.dirty.insert(generation);
     }
 
+    fn unpark(&mut self, mut hosted: Box<HostedSession>, assignment: Assignment) {
+        let generation = assignment.generation;
+        hosted.epoch = assignment.epoch;
+        hosted.session.set_lag(self.lag_ms);
+        self.host.attached.suspects.restore(generation, &mut hosted.session, assignment.deaths.clone());
+        hosted.session.unpark(assignment);
+        if self.draining {
+            hosted.session.residence.release(Release::Moved);
+        }
+        self.host.sessions.insert(generation, hosted);
+        self.host.dirty.insert(generation);
+    }
+
     fn change(&mut self, generation: Generation, epoch: Epoch, change: impl FnOnce(&mut Session)) {
         if let Some(hosted) = self.host.sessions.get_mut(&generation).filter(|hosted| hosted.epoch == epoch) {
             change(&mut hosted.session);
@@ -185,6 +212,7 @@ impl Engine {
     /// While draining, the agent releases each session as soon as its running steps have ended and its roles have checkpointed.
     pub fn set_draining(&mut self, draining: bool) {
         self.draining = draining;
+        parking::clear(&mut self.host, |_| draining);
         self.host.effects.push(Effect::SendToLeader(ToLeader::Draining(draining)));
         for (generation, hosted) in self.host.sessions.iter_mut().filter(|_| draining) {
             hosted.session.depart();
@@ -209,13 +237,14 @@ impl Engine {
     }
 
     fn remove(&mut self, generation: Generation, now: EntryTime) {
-        let Some(hosted) = self.host.sessions.remove(&generation) else { return };
+        let Some(mut hosted) = self.host.sessions.remove(&generation) else { return };
         self.host.attached.suspects.leave(generation);
         self.host.capacity.forget_session(generation);
         takeovers::depart(&mut self.host, &hosted);
-        if let Some(deadline) = hosted.deadline {
+        if let Some(deadline) = hosted.deadline.take() {
             self.deadlines.remove(&(deadline, generation));
         }
+        let Some(hosted) = parking::park(&mut self.host, generation, hosted, now) else { return };
         let copies = hosted.copies.into_values().flat_map(|copies| copies.instances);
         for instance in hosted.roles.iter().map(|role| role.instance).chain(copies).flatten() {
             self.host.abort(instance, hosted.spec.abort_timeout_ms, now);
@@ -244,6 +273,7 @@ impl Engine {
             return;
         }
         let Frame { instance, mut header, body } = frame;
+        parking::disturb(&mut self.host, process, instance);
         if let Some(header) = header.split_off_undone() {
             self.accept(process, Frame { instance, header, body: body.clone() }, now);
         }
@@ -307,6 +337,7 @@ impl Engine {
     /// Handles the exit of a process. `cause` completes the sentence "the worker …".
     pub fn exited(&mut self, id: ProcessId, cause: &str, now: EntryTime) {
         self.host.exited(id, cause, now);
+        parking::clear(&mut self.host, |process| process == id);
     }
 
     /// Adds a worker that has connected by itself.
@@ -363,12 +394,14 @@ impl Engine {
     /// Moves the instances off an attached worker, and then requests [`Effect::Kill`]. They may use half of the grace period to reach a
     /// checkpoint, which leaves the other half for their last steps.
     pub fn drain_worker(&mut self, process: ProcessId, grace_ms: u64, now: EntryTime) {
+        parking::clear(&mut self.host, |it| it == process);
         self.host.attached.set_stage(process, Stage::Draining(EntryTime(now.0.saturating_add(grace_ms / 2))));
     }
 
     /// Fences an attached worker. Its instances restart when they may be taken over, or at [`Engine::confirm_worker`].
     pub fn disconnect_worker(&mut self, process: ProcessId, disconnection: Disconnection) {
         self.host.attached.set_stage(process, Stage::Disconnected(disconnection));
+        parking::clear(&mut self.host, |it| it == process);
     }
 
     /// Handles a disconnected worker's confirmation that no code of that connection runs. Its process may still hold attempts.
@@ -390,7 +423,7 @@ impl Engine {
     }
 
     pub fn instances(&self) -> impl Iterator<Item = (ProcessId, InstanceId)> {
-        self.host.instances.iter().map(|(id, placed)| (placed.process, *id))
+        self.host.instances.iter().map(|(id, placed)| (placed.process, *id)).chain(self.host.parking.instances())
     }
 
     /// Whether the instance is another process's, or has never existed.
@@ -450,6 +483,7 @@ impl Engine {
                 break maintenance;
             }
         };
+        parking::trim(&mut self.host, now);
         takeovers::send_recorded(&mut self.host);
         let vacated = self.host.remnants.answers(self.host.instances.values().map(|placed| placed.session));
         self.host.effects.extend(vacated.into_iter().map(Effect::SendToLeader));
@@ -463,6 +497,7 @@ impl Engine {
             .chain(self.host.remnants.deadline())
             .chain(self.host.attached.absences.next_check(now))
             .chain(self.host.capacity.deadline())
+            .chain(self.host.parking.deadline())
             .min();
         (std::mem::take(&mut self.host.effects), next)
     }

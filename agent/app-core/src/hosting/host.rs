@@ -15,6 +15,7 @@ use rekindle_wire::frames::{Frame, InstanceId, Restart, RestartKind, ToWorker};
 use super::attached::{Attached, Stage};
 use super::capacity::Capacity;
 use super::hosted::{Copies, HostedSession, PlacedInstance};
+use super::parking::Parking;
 use super::pools::{Change, Group, Pools};
 use super::remnants::Remnants;
 use super::spread::Location;
@@ -48,6 +49,7 @@ pub(super) struct Host {
     pub(super) capacity: Capacity,
     pub(super) stalls: Stalls,
     pub(super) remnants: Remnants,
+    pub(super) parking: Parking,
     /// Sessions that may be able to advance.
     pub(super) dirty: BTreeSet<Generation>,
     pub(super) abort_deadlines: BTreeSet<(EntryTime, InstanceId)>,

@@ -72,6 +72,14 @@ impl Reporter {
         Reporter { epoch, sequence, timeline, result, ..Reporter::default() }
     }
 
+    /// Continues in the assignment after one whose reports have all been applied.
+    pub(crate) fn begin_epoch(&mut self, epoch: Epoch, sequence: u64) {
+        self.acknowledge(self.sequence);
+        debug_assert!(self.is_drained(), "nothing follows the last record of an assignment");
+        self.epoch = epoch;
+        self.sequence = sequence;
+    }
+
     pub(crate) fn epoch(&self) -> Epoch {
         self.epoch
     }

@@ -20,6 +20,7 @@ impl Session {
     /// Handles a frame from a role's current instance, other than `failed` and `aborted`.
     pub(crate) fn accept(&mut self, id: RoleId, header: FromWorker, body: Bytes, now: EntryTime) {
         self.env.now = now;
+        self.residence.give_up_instances();
         let Some(role) = &mut self.slots[id.index()].role else { return };
         if let FromWorker::Complete { failure: Some(Miss { delay_ms: Some(delay_ms), .. }), .. } = header {
             role.retry_at = role.retry_at.max(EntryTime(now.0 + delay_ms.min(MAX_DELAY_MS)));
@@ -134,6 +135,7 @@ impl Session {
 
     fn take_last_frames(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
         self.env.now = now;
+        self.residence.give_up_instances();
         let slot @ Slot { role: Some(_), .. } = &mut self.slots[id.index()] else { return };
         let is_running = self.residence.is_running();
         let drained = if is_running { runner::drain(slot, &mut self.env, &mut self.stores) } else { Ok(()) };

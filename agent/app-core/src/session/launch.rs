@@ -3,6 +3,7 @@
 use rekindle_protocol::network::Family;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::trace::TraceContext;
+use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{FamilyInfo, LedgerInfo, Restart, ToWorker, Trace, Undo};
 use rekindle_wire::machine::Machine;
@@ -20,6 +21,7 @@ use crate::supervisor::{Compensation, Duty, Gate, Lifecycle, Role, Slot, Stores,
 pub(super) struct Identity {
     pub(super) seed: String,
     pub(super) input: Payload,
+    pub(super) level: Level,
     pub(super) stable_keys: bool,
     pub(super) public_url: String,
     pub(super) started: EntryTime,

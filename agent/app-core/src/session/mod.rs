@@ -14,6 +14,7 @@ mod launch;
 mod lineage;
 mod monitor;
 mod output;
+mod parking;
 mod places;
 mod relocation;
 mod reshaping;

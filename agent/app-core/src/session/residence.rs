@@ -14,7 +14,7 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::ToWorker;
 
 use super::departure::Departure;
-use super::{Output, external, inheritance, reshaping};
+use super::{Output, external, inheritance, parking, reshaping};
 use crate::channels::Channels;
 use crate::interactions::CallLog;
 use crate::journal::{Env, Reporter};
@@ -39,6 +39,10 @@ pub(crate) struct Residence {
     pub(super) holds_permits: bool,
     /// The share of a journal's limits, in tenths, that the last warning has named.
     warned_tenths: u8,
+    /// The weight from which an eviction leaves the instances in their workers.
+    pub(super) parks_from_bytes: Option<usize>,
+    /// The session is evicted, and its instances have stayed.
+    has_kept_instances: bool,
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +62,23 @@ impl Residence {
 
     pub(crate) fn is_closed(&self) -> bool {
         matches!(self.stage, Stage::Closed)
+    }
+
+    pub(super) fn keeps_instances(&self) -> bool {
+        self.has_kept_instances && self.departure.is_none() && !self.is_draining
+    }
+
+    /// Called when an instance acts or is lost. An evicted session cannot record that, so its next assignment has to replay.
+    pub(super) fn give_up_instances(&mut self) {
+        self.has_kept_instances = false;
+    }
+
+    pub(super) fn return_from_eviction(&mut self) {
+        *self = Residence {
+            warned_tenths: self.warned_tenths,
+            parks_from_bytes: self.parks_from_bytes,
+            ..Residence::default()
+        };
     }
 
     /// Releases the session to the cluster once its running steps have ended.
@@ -168,6 +189,12 @@ impl Residence {
             }
             self.waiting_since.get_or_insert(env.now);
             if self.eviction_time(slots, env, &stores.calls).is_some_and(|at| at <= env.now) {
+                self.has_kept_instances = self.is_running()
+                    && !is_stopping
+                    && !self.has_stragglers
+                    && !stores.checkpointer.has_stable_line
+                    && self.parks_from_bytes.is_some_and(|bytes| parking::weight(slots, &stores.channels) >= bytes)
+                    && parking::are_at_rest(slots);
                 self.release(Release::Evicted { seen: stores.inbox.version });
             }
         }
@@ -193,7 +220,8 @@ impl Residence {
 
     /// Aborts the instances that are no longer wanted, and reports a release once none is left.
     pub(super) fn abort(&mut self, slots: &mut [Slot], env: &Env, stores: &mut Stores, out: &mut Vec<Output>) {
-        let is_leaving = !self.is_running();
+        let keeps_instances = self.keeps_instances();
+        let is_leaving = !self.is_running() && !keeps_instances;
         for Slot { track, role, .. } in &mut *slots {
             let Some(role) = role else { continue };
             role.interrupt_overdue_steps(track, env, &mut stores.reporter, &mut stores.calls);
@@ -212,7 +240,8 @@ impl Residence {
         }
         if let Stage::Releasing(release) = &self.stage
             && stores.calls.held.is_empty()
-            && coded_roles(slots).all(|role| matches!(role.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished))
+            && (keeps_instances
+                || coded_roles(slots).all(|role| matches!(role.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished)))
         {
             let release = release.clone();
             if stores.checkpointer.has_stable_line && !matches!(release, Release::Reshaped { .. }) {

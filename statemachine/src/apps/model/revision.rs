@@ -25,6 +25,9 @@ use crate::printable::excerpt;
 use crate::reply::Refusal;
 use crate::shared::Shared;
 
+/// How long a session waits before it leaves its agent, unless its app says otherwise.
+pub const DEFAULT_EVICT_AFTER_MS: u64 = 1_000;
+
 /// The time of a paused schedule's last tick. No tick is later, so none fires.
 pub(crate) const PAUSED: EntryTime = EntryTime(u64::MAX);
 

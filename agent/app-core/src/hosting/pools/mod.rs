@@ -195,6 +195,16 @@ impl Pools {
         self.get(id).filter(|process| process.state == ProcessState::Attached).map(|process| process.instances.len())
     }
 
+    /// Whether the process is attached, or a member of a shared pool on this agent.
+    pub(crate) fn is_lasting(&self, id: ProcessId) -> bool {
+        self.get(id).is_some_and(|process| {
+            matches!(
+                process.state,
+                ProcessState::Attached | ProcessState::Serving(Group { isolation: None, site: None, .. })
+            )
+        })
+    }
+
     pub(crate) fn place_in(&mut self, instance: InstanceId, id: ProcessId) {
         self.processes.entry(id).and_modify(|process| _ = process.instances.insert(instance));
     }

@@ -8,7 +8,7 @@ use rekindle_protocol::network::Network;
 use rekindle_protocol::program::load;
 use rekindle_statemachine::apps::flow::permits::Limit;
 use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
+use rekindle_statemachine::apps::revision::{Code, DEFAULT_EVICT_AFTER_MS, RevisionSpec, Schedule, unknown_role};
 use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::features::Feature;
@@ -516,7 +516,7 @@ impl Manifest {
             max_restarts: self.max_restarts.unwrap_or(7),
             widens: self.widen,
             restarts_all: self.strategy == Some(Strategy::AllForOne),
-            evict_after_ms: Some(self.evict_after_ms.unwrap_or(1_000)).filter(|ms| *ms > 0),
+            evict_after_ms: Some(self.evict_after_ms.unwrap_or(DEFAULT_EVICT_AFTER_MS)).filter(|ms| *ms > 0),
             abort_timeout_ms: self.abort_timeout_ms.unwrap_or(30_000),
             durable_messages: self.durable_messages,
             spread: self.spread,
