@@ -16,7 +16,7 @@ from google.protobuf.descriptor import FieldDescriptor as Field
 HERE = Path(__file__).resolve().parent
 OUTPUT = HERE / "src" / "client" / "apps_pb.ts"
 PROTO = "rekindle/v1/apps.proto"
-METHODS = ("Start", "Get", "Wait", "List", "Signal", "Send", "Ask", "Query", "Control", "Rewind", "Repair", "Resolve")
+METHODS = ("Start", "Get", "Wait", "List", "Signal", "Send", "Ask", "Query", "Control", "Rewind", "Repair", "Resolve", "Erase")
 SERVING = ("RegisterWorker", "LocateAgents", "AttendRun")
 STREAMS = ("Outputs", "Stream", "Logs")
 SCALARS = {

@@ -1,6 +1,7 @@
 //! Conversions between wire and domain types.
 
 pub mod apps;
+pub mod children;
 pub mod closed;
 pub mod recovery_table;
 pub mod request;

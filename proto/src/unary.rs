@@ -18,6 +18,8 @@ use crate::status::RequestError;
 
 /// An empty item takes two bytes in a request, and a hundred once it is decoded.
 const MAX_ITEMS: usize = 1 << 17;
+/// An erasure carries its receipt, whose items are small.
+const MAX_ERASURE_ITEMS: usize = 1 << 20;
 
 /// A message of any type.
 pub(crate) struct Outgoing(Box<dyn Encode>);
@@ -64,9 +66,10 @@ impl Method {
     {
         Method(Box::new(move |request| {
             let (metadata, extensions, Incoming(message)) = request.into_parts();
-            if message.len() > MAX_ITEMS && SCHEMA.has_more_items(uri.path(), &message, MAX_ITEMS) {
+            let limit = if uri.path().ends_with("/Erase") { MAX_ERASURE_ITEMS } else { MAX_ITEMS };
+            if message.len() > limit && SCHEMA.has_more_items(uri.path(), &message, limit) {
                 return Err(RequestError::invalid(format!(
-                    "a request has at most {MAX_ITEMS} items in its lists and maps"
+                    "a request has at most {limit} items in its lists and maps"
                 ))
                 .into());
             }

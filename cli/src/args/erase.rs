@@ -21,6 +21,9 @@ pub(crate) struct EraseArgs {
     /// Write the receipt to this file, or add to it
     #[arg(long, value_name = "FILE")]
     pub(crate) receipt: Option<PathBuf>,
+    /// Terminate the unfinished sessions among them, without their compensations
+    #[arg(long)]
+    pub(crate) terminate: bool,
     /// How long to wait for the nodes and the blob store to confirm
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = rekindle_files::parse_duration)]
     pub(crate) wait: Duration,

@@ -83,6 +83,7 @@ _LAZY = {
     "AsyncHandle": ".client.aio",
     "Client": ".client.sync",
     "DeadLetter": ".mapping",
+    "Erasure": ".client.erasures",
     "MapResult": ".mapping",
     "Handle": ".client.sync",
     "Question": ".client.models",
@@ -95,6 +96,7 @@ _LAZY = {
 if TYPE_CHECKING:
     from . import testing as testing
     from .client.aio import AsyncClient, AsyncHandle
+    from .client.erasures import Erasure
     from .client.models import Question, SessionInfo, Status, StreamEvent
     from .client.sync import Client, Handle
     from .mapping import DeadLetter, MapResult
@@ -128,6 +130,7 @@ __all__ = [
     "Current",
     "CsvError",
     "DeadLetter",
+    "Erasure",
     "FailedMessage",
     "Failure",
     "Forbidden",

@@ -3,6 +3,7 @@
 //! Every call follows the leader and retries until the client's timeout, so a failover is invisible. Waiting is by push.
 
 pub(crate) mod durations;
+mod erasure;
 mod feeds;
 mod handle;
 mod models;
@@ -20,6 +21,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt, TryStreamExt, stream};
 
+pub use self::erasure::{Erase, Erasure};
 pub use self::feeds::Items;
 pub use self::handle::Handle;
 pub use self::models::{LogLine, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent};

@@ -7,6 +7,7 @@
 pub mod app_file;
 pub mod bundle;
 pub mod describe;
+pub mod erasure;
 mod ignore;
 pub mod lint;
 pub mod naming;

@@ -2,6 +2,7 @@
 
 mod body;
 mod callbacks;
+mod erasures;
 mod error;
 mod events;
 mod extract;
@@ -36,6 +37,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/apps/{app}/schemas", get(show_schemas))
         .route("/apps/{app}/sessions", post(sessions::start))
         .route("/apps/{app}/schedules/{schedule}/{action}", post(schedules::control))
+        .route("/erasures", post(erasures::erase))
         .route("/sessions", get(sessions::list))
         .route("/sessions/{id}", get(sessions::show).delete(sessions::delete))
         .route("/sessions/{id}/result", get(sessions::result))

@@ -61,6 +61,7 @@ long_calls! {
     rewind(v1::AppRewindRequest) -> v1::AppRewindReply;
     repair(v1::AppRepairRequest) -> v1::AppRewindReply;
     control_schedule(v1::AppScheduleRequest) -> v1::AppScheduleReply;
+    erase(v1::AppEraseRequest) -> v1::AppErasure;
     wait(v1::AppWaitRequest) -> v1::AppSession;
     ask(v1::AppSendRequest) -> v1::Payload;
     query(v1::AppQueryRequest) -> v1::AppQueryReply;
@@ -289,6 +290,11 @@ impl Client {
     ) -> Result<v1::AppResolveReply, ClientError> {
         let id = Some(fill(&mut request.request_id));
         self.call_apps(id, request, rpc!(resolve)).await
+    }
+
+    /// Erases sessions, and returns the receipt. After a retry, that is complete only if the request continues a dry run's.
+    pub async fn erase(&self, request: v1::AppEraseRequest) -> Result<v1::AppErasure, ClientError> {
+        Ok(self.persist(request).await?.1)
     }
 
     /// Returns the session when it has finished.

@@ -17,7 +17,6 @@ mod attempts;
 mod changes;
 mod dial;
 mod discovery;
-mod erasure;
 mod error;
 mod lookup;
 mod members;

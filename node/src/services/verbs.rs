@@ -7,6 +7,9 @@ use rekindle_statemachine::command::Duty;
 
 use super::authorization::{ClientRequest, Resource};
 
+/// More names do not fit in a line of the audit log.
+const AUDITED_NAMES: usize = 32;
+
 /// The verb of an action, and its description in the audit log.
 fn words(action: AppAction) -> (&'static str, &'static str) {
     match action {
@@ -77,6 +80,25 @@ impl ClientRequest for v1::AppRepairRequest {
 
     fn operation(&self) -> Option<(&'static str, &str)> {
         Some(("repair", self.options.as_ref().map_or("", |it| &it.reason)))
+    }
+}
+
+impl ClientRequest for v1::AppEraseRequest {
+    fn permission(&self) -> Permission {
+        Permission::Admin
+    }
+
+    fn change(&self) -> Option<&'static str> {
+        Some(if self.dry_run { "plan an erasure" } else { "erase sessions" })
+    }
+
+    /// It omits the labels' values, which are among the erased data.
+    fn resource(&self) -> Resource<'_> {
+        let listed = self.restored.iter().chain(&self.continued).flat_map(|receipt| &receipt.sessions);
+        let listed = listed.filter(|session| !self.ids.contains(&session.id)).map(|session| &session.id);
+        let labels = self.labels.keys().map(|name| format!("label {name}"));
+        let names: Vec<String> = labels.chain(self.ids.iter().chain(listed).cloned()).take(AUDITED_NAMES).collect();
+        Resource::Other(names.join(", ").into())
     }
 }
 

@@ -18,6 +18,7 @@ from ..signatures import Input, MapFunction, RequestOptions, Result, StartOption
 from ..workflows import Workflow
 from . import apps_pb2 as pb
 from . import batching, feeds, inputs, messages, repairs, rollbacks, settings
+from .erasures import Erasing
 from .models import LogLine, Question, SessionInfo, Status, StatusName, StreamEvent
 from .routing import Attempts, Router
 from .settings import File
@@ -135,7 +136,7 @@ class _BaseHandle(Generic[Result]):
         return f"{type(self).__name__}({self.id!r})"
 
 
-class AsyncClient(_BaseClient):
+class AsyncClient(Erasing, _BaseClient):
     """`Client` for asyncio, with the same arguments and methods. Use it in one event loop.
 
     While it is busy, it sends starts and waits through one stream, and falls back to unary calls if a node or proxy

@@ -1381,6 +1381,74 @@ class AppListReply(_message.Message):
     next_page_token: str
     def __init__(self, sessions: _Optional[_Iterable[_Union[AppSession, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
+class AppEraseRequest(_message.Message):
+    __slots__ = ("labels", "ids", "restored", "continued", "terminate", "dry_run", "assume_gone", "wait_ms")
+    class LabelsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    IDS_FIELD_NUMBER: _ClassVar[int]
+    RESTORED_FIELD_NUMBER: _ClassVar[int]
+    CONTINUED_FIELD_NUMBER: _ClassVar[int]
+    TERMINATE_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    ASSUME_GONE_FIELD_NUMBER: _ClassVar[int]
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    labels: _containers.ScalarMap[str, str]
+    ids: _containers.RepeatedScalarFieldContainer[str]
+    restored: AppErasure
+    continued: AppErasure
+    terminate: bool
+    dry_run: bool
+    assume_gone: bool
+    wait_ms: int
+    def __init__(self, labels: _Optional[_Mapping[str, str]] = ..., ids: _Optional[_Iterable[str]] = ..., restored: _Optional[_Union[AppErasure, _Mapping]] = ..., continued: _Optional[_Union[AppErasure, _Mapping]] = ..., terminate: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., assume_gone: _Optional[bool] = ..., wait_ms: _Optional[int] = ...) -> None: ...
+
+class AppErasure(_message.Message):
+    __slots__ = ("sessions", "dry_run", "confirmed", "confirmed_ms", "unconfirmed", "copies", "left", "out_of_reach", "schedules", "warnings")
+    class CopiesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_MS_FIELD_NUMBER: _ClassVar[int]
+    UNCONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    COPIES_FIELD_NUMBER: _ClassVar[int]
+    LEFT_FIELD_NUMBER: _ClassVar[int]
+    OUT_OF_REACH_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULES_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    sessions: _containers.RepeatedCompositeFieldContainer[AppErasedSession]
+    dry_run: bool
+    confirmed: bool
+    confirmed_ms: int
+    unconfirmed: _containers.RepeatedScalarFieldContainer[str]
+    copies: _containers.ScalarMap[str, str]
+    left: _containers.RepeatedScalarFieldContainer[str]
+    out_of_reach: _containers.RepeatedScalarFieldContainer[str]
+    schedules: _containers.RepeatedScalarFieldContainer[str]
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, sessions: _Optional[_Iterable[_Union[AppErasedSession, _Mapping]]] = ..., dry_run: _Optional[bool] = ..., confirmed: _Optional[bool] = ..., confirmed_ms: _Optional[int] = ..., unconfirmed: _Optional[_Iterable[str]] = ..., copies: _Optional[_Mapping[str, str]] = ..., left: _Optional[_Iterable[str]] = ..., out_of_reach: _Optional[_Iterable[str]] = ..., schedules: _Optional[_Iterable[str]] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class AppErasedSession(_message.Message):
+    __slots__ = ("id", "started_ms", "confirmed")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    STARTED_MS_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    started_ms: int
+    confirmed: bool
+    def __init__(self, id: _Optional[str] = ..., started_ms: _Optional[int] = ..., confirmed: _Optional[bool] = ...) -> None: ...
+
 class AppSignalRequest(_message.Message):
     __slots__ = ("request_id", "id", "role", "label", "payload", "question")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]

@@ -139,6 +139,17 @@ def listing(
     )
 
 
+def erasure(labels: Mapping[str, object] | None, ids: Iterable[object] | None) -> pb.AppEraseRequest:
+    """Builds the selection of `erase`."""
+    if isinstance(ids, (str, bytes, Mapping)) or not isinstance(ids, (Iterable, type(None))):
+        raise InvalidRequest(f"`ids` must be a list of ids, but is {ids!r}")
+    request = pb.AppEraseRequest(labels=_labels(labels), ids=[_text(str(id), "an id") for id in ids or ()])
+    for name, value in (labels or {}).items():
+        if value is None:
+            raise InvalidRequest(f"the label `{name}` has the value None")
+    return request
+
+
 def _past_ms(time: datetime | Duration) -> int:
     if isinstance(time, datetime):
         return round(time.timestamp() * 1e6) // 1000

@@ -197,6 +197,7 @@ class Client(_BaseClient):
 
     session = _blocking(AsyncClient.session)
     list = _blocking(AsyncClient.list)
+    erase = _blocking(AsyncClient.erase)
 
     def close(self) -> None:
         """Closes the connections. Sessions continue."""

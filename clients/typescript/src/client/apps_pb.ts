@@ -37,6 +37,7 @@ export const METHODS = {
   Rewind: ["AppRewindRequest", "AppRewindReply"],
   Repair: ["AppRepairRequest", "AppRewindReply"],
   Resolve: ["AppResolveRequest", "AppResolveReply"],
+  Erase: ["AppEraseRequest", "AppErasure"],
   Outputs: ["AppOutputsRequest", "AppOutput"],
   Stream: ["AppStreamRequest", "AppStreamEvent"],
   Logs: ["AppLogsRequest", "AppLogLine"],
@@ -239,6 +240,28 @@ export const MESSAGES = {
   AppResolveReply: {
     steps: [1, "AppAffectedStep", "repeated"],
   },
+  AppEraseRequest: {
+    labels: [1, "string", "map"],
+    ids: [2, "string", "repeated"],
+    restored: [3, "AppErasure", "optional"],
+    continued: [4, "AppErasure", "optional"],
+    terminate: [5, "bool"],
+    dryRun: [6, "bool"],
+    assumeGone: [7, "bool"],
+    waitMs: [8, "uint64"],
+  },
+  AppErasure: {
+    sessions: [1, "AppErasedSession", "repeated"],
+    dryRun: [2, "bool"],
+    confirmed: [3, "bool"],
+    confirmedMs: [4, "uint64"],
+    unconfirmed: [5, "string", "repeated"],
+    copies: [6, "string", "map"],
+    left: [7, "string", "repeated"],
+    outOfReach: [8, "string", "repeated"],
+    schedules: [9, "string", "repeated"],
+    warnings: [10, "string", "repeated"],
+  },
   AppOutputsRequest: {
     id: [1, "string"],
     role: [2, "string"],
@@ -371,6 +394,11 @@ export const MESSAGES = {
     ancestors: [1, "AppAncestor", "repeated"],
     isFork: [2, "bool"],
     schedule: [3, "string"],
+  },
+  AppErasedSession: {
+    id: [1, "string"],
+    startedMs: [2, "uint64"],
+    confirmed: [3, "bool"],
   },
   DeployRequest: {
     manifest: [1, "string"],

@@ -5,6 +5,7 @@ import { type Duration, milliseconds } from "../durations.js";
 import { InputMismatch, InvalidRequest } from "../errors.js";
 import { traceHeaders } from "../tracing.js";
 import { checkPriority, checkSizes } from "../flow.js";
+import { type EraseOptions, type Erasure, erase } from "./erasures.js";
 import { Handle } from "./handle.js";
 import { sessionInfo, statusNumber, toPayload } from "./messages.js";
 import type { SessionInfo, Status } from "./models.js";
@@ -176,6 +177,17 @@ export class Client {
       yield* started.filter(({ finishedMs }) => finishedMs >= endedSinceMs && isEarly(Number(finishedMs))).map(sessionInfo);
       pageToken = page.nextPageToken;
     } while (pageToken !== "");
+  }
+
+  /**
+   * Removes the values of sessions, with their children, forks and earlier runs, from every node and blob store. It needs the
+   * permission `admin`. The ids stay in use, and reading such a session throws `SessionErased`.
+   *
+   * @throws InvalidRequest if there is no label and no id.
+   * @throws SessionLives if a session is unfinished, and `terminate` is not set. Nothing has changed.
+   */
+  erase(options: EraseOptions): Promise<Erasure> {
+    return erase(this.#router, options);
   }
 
   /** Closes the connections. Sessions continue. A client without pending calls does not keep the process alive. */

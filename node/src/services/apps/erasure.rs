@@ -1,9 +1,14 @@
 //! Erases finished sessions, and finds out which nodes and blob stores still hold their values.
 //!
-//! Neither call keeps any state, so a client can repeat both on the next leader.
+//! Neither call keeps any state, so a client can repeat both on the next leader. [`procedure`] combines them with a selection.
 
 mod blobs;
+mod candidates;
 mod doubts;
+mod family;
+pub(super) mod procedure;
+mod receipt;
+mod selection;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -162,6 +162,10 @@ impl AgentStream {
         let (replica, mut commands) = (&self.service.replica, Vec::new());
         for message in messages {
             match message {
+                // A rejected entry stays in the log, so it would bring back the values of a session that was terminated and erased.
+                ToLeader::Report(report) if replica.state().apps().session(report.session).is_none() => {
+                    answers.push(ToAgent::Revoke { session: report.session, epoch: Some(report.epoch) });
+                }
                 ToLeader::Report(report) => commands.push(AppCommand::Report(report)),
                 ToLeader::Delegation(id, stage) => commands.push(AppCommand::Delegation(id, stage)),
                 ToLeader::Stream(session, event) if self.directives.is_assigned(session) => {

@@ -435,6 +435,11 @@ impl v1::applications_server::Applications for AppsService {
         Ok(Response::new(resolutions::resolve(self, &caller, request).await?))
     }
 
+    async fn erase(&self, request: Request<v1::AppEraseRequest>) -> Answer<v1::AppErasure> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(Box::pin(erasure::procedure::run(&self.cluster, &caller, request)).await?))
+    }
+
     async fn snapshot(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppSnapshot> {
         let (_, Export(request)) = self.cluster.admission.admit(request.map(Export)).await?;
         Ok(Response::new(snapshots::take(&self.cluster, &SessionId(request.id)).await?))

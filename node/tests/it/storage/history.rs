@@ -146,9 +146,8 @@ async fn a_search_finds_only_the_runs_and_possible_descendants_of_an_id() {
         control(&client, id, v1::AppAction::Terminate).await;
     }
     // An erasure makes the node write its history to the disk, where only the index finds it.
-    client.erase_sessions(Vec::new()).await.expect("erased");
-    let confirm = async || client.confirm_erasure(v1::ConfirmErasureRequest::default()).await.ok();
-    wait_until("the erasure", async || confirm().await.filter(|reply| reply.pending_nodes.is_empty())).await;
+    let labels = [("tenant".to_owned(), "none".to_owned())].into();
+    assert!(client.erase(v1::AppEraseRequest { labels, ..Default::default() }).await.expect("erased").confirmed);
     cluster.kill(1);
     cluster.restart(1);
     check().await;

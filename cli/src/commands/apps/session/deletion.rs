@@ -71,7 +71,7 @@ impl Left {
     }
 }
 
-pub(super) fn counted<S: std::borrow::Borrow<str>>(ids: &[S]) -> String {
+fn counted<S: std::borrow::Borrow<str>>(ids: &[S]) -> String {
     let more = if ids.len() > NAMED { ", …" } else { "" };
     format!("{} ({}{more})", text::sessions(ids.len() as u64), shown(&ids[..ids.len().min(NAMED)].join(", ")))
 }
@@ -135,7 +135,7 @@ async fn candidates(
         let ids: BTreeSet<&String> = labelled.iter().map(|it| &it.id).collect();
         // An archived session's timeline is unavailable while the blob store is.
         let timeline = timelines.of(client, &parent.id).await;
-        if !timeline.is_ok_and(|it| it.is_complete && it.children.iter().all(|child| ids.contains(&child.session))) {
+        if !timeline.is_ok_and(|it| it.is_complete && it.entries.iter().all(|child| ids.contains(&child.session))) {
             return listing(Vec::new()).await;
         }
         all.extend(labelled);

@@ -1,11 +1,14 @@
-//! Asks the leader for the sessions that may be related to some ids. It finds the finished ones in an index.
+//! Lists the sessions that have some labels, or that may be related to some ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Result;
+use rekindle_proto::status::RequestError;
 use rekindle_proto::v1::{AppListRequest, AppSession};
-use rekindle_rpc::Client;
+use rekindle_statemachine::access::{Access, Permission};
 use rekindle_statemachine::apps::provenance::{Relatives, possible_ancestors, unnumbered};
+
+use crate::services::apps::sessions::search;
+use crate::services::cluster::ClusterService;
 
 const IDS_PER_REQUEST: usize = 1_000;
 const PAGE_SIZE: u32 = 1_000;
@@ -13,9 +16,12 @@ const PAGE_SIZE: u32 = 1_000;
 /// All runs of these ids, their possible descendants, and the runs of the possible ancestors of both.
 ///
 /// A session's descendants are requested after the session itself, so a finished one cannot have started further children.
-pub(super) async fn oldest_first(client: &Client, ids: BTreeSet<String>) -> Result<Vec<AppSession>> {
+pub(super) async fn oldest_first(
+    cluster: &ClusterService,
+    ids: BTreeSet<String>,
+) -> Result<Vec<AppSession>, RequestError> {
     let mut found = BTreeMap::new();
-    let mut latest = list(client, &Relatives { runs_of: ids.clone(), ..Relatives::default() }).await?;
+    let mut latest = list(cluster, &Relatives { runs_of: ids.clone(), ..Relatives::default() }).await?;
     let mut unexplored = ids.clone();
     let mut explored = BTreeSet::new();
     loop {
@@ -29,12 +35,12 @@ pub(super) async fn oldest_first(client: &Client, ids: BTreeSet<String>) -> Resu
             break;
         }
         let mut relatives = Relatives { descendants_of: std::mem::take(&mut unexplored), ..Relatives::default() };
-        latest = list(client, &relatives).await?;
+        latest = list(cluster, &relatives).await?;
         explored.append(&mut relatives.descendants_of);
     }
     let sources = found.values().flat_map(ancestors).filter(|id| !ids.contains(*id));
     let relatives = Relatives { runs_of: sources.map(str::to_owned).collect(), ..Relatives::default() };
-    for session in list(client, &relatives).await? {
+    for session in list(cluster, &relatives).await? {
         found.entry(session.generation).or_insert(session);
     }
     Ok(found.into_values().collect())
@@ -45,26 +51,41 @@ fn ancestors(session: &AppSession) -> Vec<&str> {
     possible_ancestors(&session.id, recorded, |name| session.labels.get(name).map(String::as_str))
 }
 
-async fn list(client: &Client, relatives: &Relatives) -> Result<Vec<AppSession>> {
+async fn list(cluster: &ClusterService, relatives: &Relatives) -> Result<Vec<AppSession>, RequestError> {
     let batches = |ids: &BTreeSet<String>| -> Vec<Vec<String>> {
         ids.iter().cloned().collect::<Vec<_>>().chunks(IDS_PER_REQUEST).map(<[String]>::to_vec).collect()
     };
-    let blank = || AppListRequest { limit: PAGE_SIZE, ..Default::default() };
-    let runs = batches(&relatives.runs_of).into_iter().map(|runs_of| AppListRequest { runs_of, ..blank() });
-    let descendants = batches(&relatives.descendants_of)
-        .into_iter()
-        .map(|descendants_of| AppListRequest { descendants_of, ..blank() });
     let mut sessions = Vec::new();
-    for mut request in runs.chain(descendants) {
-        loop {
-            let page = client.list_sessions_with(request.clone()).await?.apps.unwrap_or_default();
-            // An older node ignores the filter.
-            sessions.extend(page.sessions.into_iter().filter(|it| relatives.includes(&it.id, || ancestors(it))));
-            if page.next_page_token.is_empty() {
-                break;
-            }
-            request.page_token = page.next_page_token;
-        }
+    for runs_of in batches(&relatives.runs_of) {
+        sessions.extend(matches(cluster, AppListRequest { runs_of, ..Default::default() }).await?);
+    }
+    for descendants_of in batches(&relatives.descendants_of) {
+        sessions.extend(matches(cluster, AppListRequest { descendants_of, ..Default::default() }).await?);
     }
     Ok(sessions)
+}
+
+/// The ids of the sessions that have all of these labels. No session matches an empty set.
+pub(super) async fn labelled(
+    cluster: &ClusterService,
+    labels: &BTreeMap<String, String>,
+) -> Result<BTreeSet<String>, RequestError> {
+    if labels.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let request = AppListRequest { labels: labels.clone().into_iter().collect(), ..Default::default() };
+    Ok(matches(cluster, request).await?.into_iter().map(|session| session.id).collect())
+}
+
+async fn matches(cluster: &ClusterService, mut request: AppListRequest) -> Result<Vec<AppSession>, RequestError> {
+    request.limit = PAGE_SIZE;
+    let mut sessions = Vec::new();
+    loop {
+        let page = search::sessions(cluster, Access::unlimited(Permission::Read), request.clone()).await?;
+        sessions.extend(page.sessions);
+        if page.next_page_token.is_empty() {
+            return Ok(sessions);
+        }
+        request.page_token = page.next_page_token;
+    }
 }

@@ -7,13 +7,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use anyhow::Result;
-use rekindle_proto::v1::found_session::Kind;
+use rekindle_proto::convert::children::Children;
+use rekindle_proto::status::{RequestError, SESSION_ERASED};
 use rekindle_proto::v1::{AppAncestor, AppSession};
-use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::apps::provenance::{ORIGINAL_LABEL, PARENT_LABEL, possible_parents, unnumbered};
+use rekindle_statemachine::apps::rollback::Origin;
+use rekindle_statemachine::apps::summary::Summary;
+use rekindle_statemachine::ids::SessionId;
 
-use crate::commands::apps::session::children::Timelines;
+use crate::runtime::threads::TimeSlice;
+use crate::services::apps::sessions::lookup::{self, Found};
+use crate::services::cluster::ClusterService;
+
+type Result<T> = std::result::Result<T, RequestError>;
 
 const SOURCE_LABELS: [&str; 2] = [PARENT_LABEL, ORIGINAL_LABEL];
 
@@ -38,27 +44,34 @@ pub(super) struct Family {
 }
 
 impl Family {
-    /// Includes the roots, the earlier runs of `ids` unless they have another value for one of `labels`, and the descendants of all.
+    pub(super) fn sessions(&self) -> impl Iterator<Item = &AppSession> {
+        self.levels.values().flatten()
+    }
+
+    /// Includes the `roots`, given by generation, the earlier runs of `ids` unless they have another value for one of `labels`, and the descendants of all.
     /// The `candidates` are sorted, oldest first.
     pub(super) async fn of(
-        client: &Client,
+        cluster: &ClusterService,
         candidates: &[AppSession],
-        is_root: impl Fn(&AppSession) -> bool,
+        roots: &BTreeSet<u64>,
         ids: &BTreeSet<String>,
-        labels: &[(String, String)],
+        labels: &BTreeMap<String, String>,
     ) -> Result<Self> {
         // A label does not select the children of a deleted earlier run, which may have been another customer's.
         let named: BTreeSet<&str> = ids.iter().filter(|_| labels.is_empty()).map(String::as_str).collect();
         let runs = named.iter().map(|id| ((*id).to_owned(), vec![(0..=u64::MAX, Some(0))])).collect();
         let mut family = Family { runs, ..Family::default() };
+        let mut slice = TimeSlice::begin();
         for session in candidates {
-            let (id, started) = (&session.id, session.started_ms);
+            slice.yield_if_over().await;
+            let id = &session.id;
+            let started = session.started_ms;
             let inherited =
-                family.level_of_ancestors(client, session, &named, candidates).await?.map(|level| level + 1);
-            let mut level = inherited.or(is_root(session).then_some(0));
+                family.level_of_ancestors(cluster, session, &named, candidates).await?.map(|level| level + 1);
+            let mut level = inherited.or(roots.contains(&session.generation).then_some(0));
             if let Some((former, generation)) = unnumbered(id)
                 && (level.is_some() || ids.contains(former))
-                && client.find_session(id, false).await?.generation == generation
+                && session.generation == generation
             {
                 if labels.iter().all(|(name, value)| session.labels.get(name).is_none_or(|own| own == value)) {
                     level = level.or(Some(1));
@@ -81,7 +94,7 @@ impl Family {
             family.left.remove(id);
             if let Some(source) = source(session).filter(|_| inherited.is_none()) {
                 let holder = holder(candidates, source, started);
-                if existed(client, holder, started).await? {
+                if existed(cluster, holder, started)? {
                     family.copies.insert(holder.to_owned(), format!("the input and other values of {id}"));
                 }
             }
@@ -101,7 +114,7 @@ impl Family {
     /// The highest level of the session's erased ancestors. All runs of the `named` ids count as erased, also those that were deleted.
     async fn level_of_ancestors(
         &mut self,
-        client: &Client,
+        cluster: &ClusterService,
         session: &AppSession,
         named: &BTreeSet<&str>,
         all: &[AppSession],
@@ -111,16 +124,16 @@ impl Family {
         };
         let recorded = session.provenance.iter().flat_map(|it| &it.ancestors).filter_map(level_of).max();
         let Some(source) = source(session).filter(|_| recorded.is_none()) else { return Ok(recorded) };
-        if let Some(level) = self.level_of_relabelled(client, session, all).await? {
+        if let Some(level) = self.level_of_relabelled(cluster, session, all).await? {
             return Ok(Some(level));
         }
-        let labelled = if session.provenance.is_none() { self.level_of_label(client, session).await? } else { None };
+        let labelled = if session.provenance.is_none() { self.level_of_label(cluster, session)? } else { None };
         if labelled.is_some() {
-            let timeline = self.timelines.of(client, holder(all, source, session.started_ms)).await?;
+            let timeline = self.timelines.of(cluster, holder(all, source, session.started_ms)).await?;
             let is_complete = timeline.is_complete;
             if timeline.lists(session)
-                || is_fork_of(client, session, source).await?
-                || (!is_complete && has_id_of_child(session) && self.has_started_below(client, session, all).await?)
+                || is_fork_of(cluster, session, source).await?
+                || (!is_complete && has_id_of_child(session) && self.has_started_below(cluster, session, all).await?)
             {
                 return Ok(labelled);
             }
@@ -135,13 +148,18 @@ impl Family {
 
     /// For a session whose parent is deleted, or has lost a part of its timeline: whether it has started during an erased session that its id
     /// names, and whose timeline allows that id.
-    async fn has_started_below(&mut self, client: &Client, session: &AppSession, all: &[AppSession]) -> Result<bool> {
+    async fn has_started_below(
+        &mut self,
+        cluster: &ClusterService,
+        session: &AppSession,
+        all: &[AppSession],
+    ) -> Result<bool> {
         for parent in possible_parents(&session.id) {
             let holder = holder(all, parent, session.started_ms);
             let was_running = |it: &AppSession| (it.started_ms..it.finished_ms).contains(&session.started_ms);
             if let Some(ancestor) = self.levels.values().flatten().find(|it| it.id == holder) {
                 return Ok(
-                    was_running(ancestor) && self.timelines.of(client, holder).await?.allows(parent, &session.id)
+                    was_running(ancestor) && self.timelines.of(cluster, holder).await?.allows(parent, &session.id)
                 );
             }
         }
@@ -152,7 +170,7 @@ impl Family {
     fn name_if_labelled(&mut self, session: &AppSession) {
         let Some(parent) = session.labels.get(PARENT_LABEL).filter(|_| source(session).is_none()) else { return };
         let was_running = |it: &AppSession| (it.started_ms..=it.finished_ms).contains(&session.started_ms);
-        if self.levels.values().flatten().any(|it| it.id == *parent && was_running(it)) {
+        if self.sessions().any(|it| it.id == *parent && was_running(it)) {
             self.name(session, parent, false);
         }
     }
@@ -166,7 +184,7 @@ impl Family {
     /// child in its timeline. Names the child if that timeline may have lost it.
     async fn level_of_relabelled(
         &mut self,
-        client: &Client,
+        cluster: &ClusterService,
         child: &AppSession,
         all: &[AppSession],
     ) -> Result<Option<usize>> {
@@ -179,7 +197,7 @@ impl Family {
             if level.is_none() {
                 continue;
             }
-            let timeline = self.timelines.of(client, holder(all, parent, child.started_ms)).await?;
+            let timeline = self.timelines.of(cluster, holder(all, parent, child.started_ms)).await?;
             if timeline.lists(child) {
                 return Ok(level);
             }
@@ -192,14 +210,14 @@ impl Family {
 
     /// The level of the nearest ancestor that the session's label suggests and that has not been deleted, if that is erased. The id of a
     /// deleted child still names its ancestors, because it is `PARENT:ROLE:NAME`.
-    async fn level_of_label(&self, client: &Client, session: &AppSession) -> Result<Option<usize>> {
+    fn level_of_label(&self, cluster: &ClusterService, session: &AppSession) -> Result<Option<usize>> {
         let Some(source) = source(session) else { return Ok(None) };
         let ancestors = [vec![source], possible_parents(source)].concat();
         let run = |id: &str| self.runs.get(id)?.iter().rfind(|(times, _)| times.contains(&session.started_ms));
         let known = ancestors.iter().enumerate().find_map(|(nearer, id)| Some((nearer, run(id)?.1)));
         let Some((nearer, level)) = known else { return Ok(None) };
         for id in &ancestors[..nearer] {
-            if existed(client, id, session.started_ms).await? {
+            if existed(cluster, id, session.started_ms)? {
                 return Ok(None);
             }
         }
@@ -216,14 +234,12 @@ pub(super) fn source(session: &AppSession) -> Option<&str> {
 }
 
 /// Whether the label names this original, and the session's own record shows that it is a fork.
-async fn is_fork_of(client: &Client, session: &AppSession, source: &str) -> Result<bool> {
+async fn is_fork_of(cluster: &ClusterService, session: &AppSession, source: &str) -> Result<bool> {
     if session.labels.get(ORIGINAL_LABEL).is_none_or(|original| original != source) {
         return Ok(false);
     }
-    match client.get_app_session(&session.id).await {
-        Err(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION" => Ok(false),
-        details => Ok(details?.rollbacks.iter().any(|it| it.origin == "fork")),
-    }
+    let details = find(cluster, &session.id).await?.map(Found::into_details);
+    Ok(details.is_some_and(|details| details.rollbacks.iter().any(|it| it.origin == Origin::Fork)))
 }
 
 /// Whether the session's id is `PARENT:ROLE:NAME`, with the parent that its label names.
@@ -242,9 +258,35 @@ fn holder<'a>(all: &'a [AppSession], source: &'a str, at_ms: u64) -> &'a str {
 }
 
 /// Whether an app's session has this id, and had started by then.
-async fn existed(client: &Client, id: &str, at_ms: u64) -> Result<bool> {
-    match client.find_session(id, false).await {
-        Err(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION" => Ok(false),
-        found => Ok(matches!(found?.kind, Some(Kind::App(session)) if session.started_ms <= at_ms)),
+fn existed(cluster: &ClusterService, id: &str, at_ms: u64) -> Result<bool> {
+    let summary: Option<Summary> = unless_gone(lookup::summary(cluster, &SessionId(id.to_owned())))?;
+    Ok(summary.is_some_and(|summary| summary.started.0 <= at_ms))
+}
+
+async fn find(cluster: &ClusterService, id: &str) -> Result<Option<Found>> {
+    unless_gone(lookup::find(cluster, &SessionId(id.to_owned()), None).await)
+}
+
+fn unless_gone<T>(found: Result<T>) -> Result<Option<T>> {
+    match found {
+        Err(error) if ["UNKNOWN_SESSION", SESSION_ERASED].contains(&error.reason()) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+/// The timelines that have been read, by the parent's id.
+#[derive(Default)]
+struct Timelines(BTreeMap<String, Children>);
+
+impl Timelines {
+    async fn of(&mut self, cluster: &ClusterService, parent: &str) -> Result<&Children> {
+        if !self.0.contains_key(parent) {
+            let timeline = match find(cluster, parent).await? {
+                Some(found) => Some(found.timeline(cluster).await?),
+                None => None,
+            };
+            self.0.insert(parent.to_owned(), Children::of(timeline));
+        }
+        Ok(&self.0[parent])
     }
 }
