@@ -183,6 +183,12 @@ pub(crate) struct SessionFilter {
     /// Only app sessions with this label; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) label: Vec<(String, String)>,
+    /// Whether `label` ignores the labels that children have inherited.
+    #[arg(skip)]
+    pub(crate) own_labels: bool,
+    /// Only sessions that are not children of another
+    #[arg(long)]
+    pub(crate) roots: bool,
     /// Only sessions whose id contains this text
     #[arg(long, value_name = "TEXT")]
     pub(crate) search: Option<String>,
@@ -211,6 +217,9 @@ pub(crate) struct SessionFilter {
 pub(crate) struct Bulk {
     #[command(flatten)]
     pub(crate) filter: SessionFilter,
+    /// Let --label also match the children that have inherited the label, as it does in `session list`
+    #[arg(long, requires = "label")]
+    pub(crate) inherited: bool,
     /// Act on every session to which the command applies
     #[arg(long)]
     pub(crate) all: bool,
@@ -251,6 +260,14 @@ pub(crate) enum AppSession {
         /// Start after this `cursor`, which `-o json` prints
         #[arg(long, value_name = "CURSOR", default_value_t = 0)]
         after: u64,
+        /// Also print the output of its descendants, each value with its session
+        #[arg(long)]
+        children: bool,
+    },
+    /// Show a session with its children and their descendants
+    Tree {
+        /// Id of the session
+        session: String,
     },
     /// Pause a session until `session resume`
     #[command(mut_arg("session", id_or_filters))]

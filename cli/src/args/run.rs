@@ -20,6 +20,9 @@ pub(crate) struct Run {
     /// The session's input, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
     pub(crate) input: Option<String>,
+    /// A label of the session; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    pub(crate) label: Vec<(String, String)>,
     /// The workflow to run, if the app has several
     #[arg(long, value_name = "NAME")]
     pub(crate) workflow: Option<String>,

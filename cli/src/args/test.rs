@@ -20,6 +20,9 @@ pub(crate) struct Test {
     /// The input of an app's session, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
     pub(crate) input: Option<String>,
+    /// A label of an app's session; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    pub(crate) label: Vec<(String, String)>,
     /// The workflow to test, if the app has several
     #[arg(long, value_name = "NAME")]
     pub(crate) workflow: Option<String>,
@@ -68,6 +71,7 @@ impl Test {
         let flags = [
             ("a further file", !self.services.is_empty()),
             ("--input", self.input.is_some()),
+            ("--label", !self.label.is_empty()),
             ("--workflow", self.workflow.is_some()),
             ("--signal", !self.signal.is_empty()),
             ("--play", !self.play.is_empty()),

@@ -29,6 +29,7 @@ pub struct ChildCall {
     sizes: BTreeMap<String, u32>,
     flow: Option<Flow>,
     priority: Option<i32>,
+    labels: BTreeMap<String, String>,
 }
 
 impl fmt::Debug for ChildCall {
@@ -50,6 +51,7 @@ impl ChildCall {
             sizes: BTreeMap::new(),
             flow: None,
             priority: None,
+            labels: BTreeMap::new(),
         }
     }
 
@@ -65,6 +67,18 @@ impl ChildCall {
     /// of this session.
     pub fn priority(self, priority: i32) -> Self {
         ChildCall { priority: Some(priority), ..self }
+    }
+
+    /// The key under which the child takes turns for a limit. Default: that of this session, or without one the child's own key.
+    pub fn fair_key(mut self, key: &str) -> Self {
+        shortened(key, KEY_BYTES).clone_into(&mut self.flow.get_or_insert_default().fair_key);
+        self
+    }
+
+    /// Gives the child a label, in addition to those that it inherits from this session, or in place of one.
+    pub fn label(mut self, key: &str, value: &str) -> Self {
+        self.labels.insert(key.to_owned(), value.to_owned());
+        self
     }
 
     /// Cancels the child if it has not finished in this time.
@@ -105,7 +119,14 @@ impl ChildCall {
     }
 
     async fn request(self, (key, rank): (String, u64), wanted: Wanted) -> Result<Requested, Error> {
-        let ChildCall { instance, app, name, input, compared, timeout_ms, sizes, mut flow, priority } = self;
+        let ChildCall { instance, app, name, input, compared, timeout_ms, sizes, mut flow, priority, labels } = self;
+        crate::labels::check_all(&labels)?;
+        if !labels.is_empty() {
+            crate::labels::of(&instance.start, "label")?;
+        }
+        if flow.as_ref().is_some_and(|flow| !flow.fair_key.is_empty()) {
+            crate::labels::of(&instance.start, "fair_key")?;
+        }
         // No key may look like another one with a suffix.
         let mut name = name.replace('~', "~~");
         let input = input?.within(VALUE_BYTES, "the input of a child session")?;
@@ -143,6 +164,7 @@ impl ChildCall {
             timeout_ms,
             sizes,
             flow,
+            labels,
             protected,
             signature,
         };

@@ -162,7 +162,13 @@ impl Filter {
         self
     }
 
-    /// Only sessions with this label.
+    /// Only sessions that are not children of another.
+    pub fn roots(mut self) -> Self {
+        self.0.roots = true;
+        self
+    }
+
+    /// Only sessions with this label, which a child may have inherited.
     pub fn label(mut self, name: &str, value: &str) -> Self {
         self.0.labels.insert(name.to_owned(), value.to_owned());
         self

@@ -109,10 +109,12 @@ impl Host {
                 let (sender, inbox) = mpsc::unbounded_channel();
                 routes.inboxes.insert(id, sender);
                 let span = tracing::info_span!(target: "rekindle", "role", session = start.session, role = start.role);
+                let labels = crate::labels::span(&start, &span);
                 let instance =
                     Instance::new(*start, frame.now_ms, shared.outbox.to(id), Arc::clone(&shared.program.registry));
                 let past = routes.pasts.remove(&id).unwrap_or_default();
-                self.tasks.spawn(Arc::clone(shared).run(instance.into(), frame.payload, past, inbox).instrument(span));
+                let run = Arc::clone(shared).run(instance.into(), frame.payload, past, inbox);
+                self.tasks.spawn(run.instrument(labels).instrument(span));
             }
             kind => shared.answer_absent(&mut routes, id, &kind),
         }

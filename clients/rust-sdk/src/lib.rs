@@ -16,6 +16,7 @@ mod instance;
 // Both Rust libraries reject the same values, and neither depends on the other: the file is a symbolic link.
 #[expect(dead_code, reason = "the worker library uses the rest")]
 mod json;
+mod labels;
 mod limit;
 mod logging;
 mod panics;
@@ -42,6 +43,7 @@ pub use frames::Restart;
 pub use instance::cancellation::Cancellation;
 pub use instance::mailbox::Message;
 pub use instance::pulse::Heartbeat;
+pub use labels::labels;
 pub use limit::Limit;
 pub use logging::{SkipReplays, is_replaying};
 pub use payload::{Decode, Encode, Payload};

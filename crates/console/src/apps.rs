@@ -1,7 +1,7 @@
 //! Application support that the CLI and the HTTP API share.
 //!
 //! * [`target`], [`describe`], [`python`], [`app_file`], [`bundle`]: from an app file to a revision.
-//! * [`payload`], [`views`], [`timeline`]: values and sessions as JSON.
+//! * [`payload`], [`views`], [`timeline`], [`tree`]: values and sessions as JSON.
 //! * [`snapshot`]: a session as a file.
 
 pub mod app_file;
@@ -18,6 +18,7 @@ pub mod rollbacks;
 pub mod snapshot;
 pub mod target;
 pub mod timeline;
+pub mod tree;
 pub mod variables;
 pub mod verdicts;
 pub mod views;

@@ -42,6 +42,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/sessions/{id}", get(sessions::show).delete(sessions::delete))
         .route("/sessions/{id}/result", get(sessions::result))
         .route("/sessions/{id}/timeline", get(sessions::timeline))
+        .route("/sessions/{id}/tree", get(sessions::tree))
         .route("/sessions/{id}/signal", post(sessions::signal))
         .route("/sessions/{id}/rewind", post(rewinds::rewind))
         .route("/sessions/{id}/repair", post(rewinds::repair))

@@ -69,7 +69,7 @@ const FIELDS: &str = "
     AppListReply sessions next_page_token
     AppSession id app revision status started_ms finished_ms labels agent priority roles steps recoveries branches rollbacks
     AppSession orphaned_steps orphaned_step_count resolved_steps workflow wakes_ms held_by stranded retrying version outdated
-    AppSession patches_off generation provenance cluster_labels
+    AppSession patches_off generation provenance cluster_labels parent has_children paused_descendant
     AppProvenance ancestors is_fork schedule
     AppAncestor id generation
     AppSession.LabelsEntry key
@@ -97,7 +97,7 @@ const FIELDS: &str = "
     AppGraphEdge from to text parallel
     AppRolePlace state roles next sends
     AppOutput number
-    AppStreamEvent cursor role index retracted
+    AppStreamEvent cursor role index retracted session
     AppLogLine number time_ms role level";
 
 const PACKAGE: &str = ".rekindle.v1.";

@@ -7,18 +7,18 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::{ConnectionId, Service};
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
-use rekindle_statemachine::apps::directive::{Assignment, Finding, ToAgent};
+use rekindle_statemachine::apps::directive::{Assignment, Finding, StreamEvent, ToAgent};
 use rekindle_statemachine::apps::events::Kind;
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::resources::Resources;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::{Binding, Phase};
-use rekindle_statemachine::apps::summary::Summary;
-use rekindle_statemachine::ids::Generation;
+use rekindle_statemachine::apps::summary::{Status, Summary};
+use rekindle_statemachine::ids::{EntryTime, Generation};
 use tokio::sync::{Notify, oneshot, watch};
 
 use super::app_stores::Stores;
-use super::app_streams::StreamBuffers;
+use super::app_streams::{Descendant, StreamBuffers};
 use super::app_trials::Trials;
 use super::app_workers::{Connections, Rollouts, Worker};
 use super::history_buffer::HistoryBuffer;
@@ -109,6 +109,8 @@ pub(crate) enum Interest {
     All,
     /// Those that leave it finished or paused.
     Halt,
+    /// All, and the provisional output of its descendants.
+    Family,
 }
 
 /// A subscription to the changes of one session. Dropping it unsubscribes.
@@ -163,14 +165,36 @@ impl AppHub {
                         self.rollouts.note_work();
                     }
                 }
-                AppEffect::Event(event) => has_ended |= matches!(event.kind, Kind::Ended { .. }),
+                AppEffect::ChildReplaced { parent, child } => {
+                    for reader in self.streams.replace_child(parent, child) {
+                        self.wake((reader, Interest::Family));
+                    }
+                }
+                AppEffect::Event(event) => {
+                    has_ended |= matches!(event.kind, Kind::Ended { .. });
+                    // The ancestors name a paused descendant.
+                    if matches!(event.kind, Kind::Paused { .. } | Kind::Continued)
+                        && let Some(session) = apps.session(event.generation)
+                    {
+                        session.ancestors().iter().for_each(|ancestor| self.touch(ancestor.generation));
+                    }
+                }
                 AppEffect::Measured { .. } => {}
                 AppEffect::History(write) => {
                     match &write {
                         HistoryWrite::Put { key, value } if has_ended && history::summary_generation(key).is_some() => {
-                            history::decode(value).iter().for_each(&finished);
+                            if let Ok(summary) = history::decode::<Summary>(value) {
+                                finished(&summary);
+                                self.touch_ancestors_of(&summary);
+                            }
                         }
-                        HistoryWrite::Delete { .. } => self.stores.deletions.send_replace(()),
+                        HistoryWrite::Delete { key } => {
+                            // An ancestor's stream must not keep the values of a deleted or erased session.
+                            if let Some(session) = history::summary_generation(key) {
+                                self.streams.remove(session);
+                            }
+                            self.stores.deletions.send_replace(());
+                        }
                         HistoryWrite::Put { .. } | HistoryWrite::DeleteRange { .. } => {}
                     }
                     self.history.push(index, write);
@@ -188,7 +212,28 @@ impl AppHub {
     }
 
     pub(crate) fn touch(&self, session: Generation) {
-        self.wake((session, Interest::All));
+        let watchers = lock(&self.watchers);
+        for interest in [Interest::All, Interest::Family] {
+            if let Some(watcher) = watchers.get(&(session, interest)) {
+                watcher.send_replace(());
+            }
+        }
+    }
+
+    /// A session that has not completed may have ended in a pause, which its ancestors have named.
+    fn touch_ancestors_of(&self, ended: &Summary) {
+        let provenance = ended.provenance.iter().filter(|_| ended.status != Status::Completed);
+        provenance.flat_map(|it| &it.ancestors).for_each(|ancestor| self.touch(ancestor.generation));
+    }
+
+    /// Buffers provisional output, and wakes its readers.
+    pub(crate) fn stream(&self, apps: &Apps, generation: Generation, event: StreamEvent, now: EntryTime) {
+        let session = apps.session(generation);
+        self.streams.push(generation, event, now, || Descendant::of(session?, apps));
+        self.touch(generation);
+        for ancestor in session.iter().flat_map(|session| session.ancestors()) {
+            self.wake((ancestor.generation, Interest::Family));
+        }
     }
 
     fn wake(&self, topic: (Generation, Interest)) {

@@ -6,7 +6,7 @@ use rekindle_statemachine::apps::events::{AppEvent, Kind};
 use rekindle_statemachine::apps::inbox::Wait;
 use rekindle_statemachine::apps::journal::{Question, Recovery, Verdict};
 use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::apps::provenance::{Provenance, Starter, is_cluster_label};
+use rekindle_statemachine::apps::provenance::{PARENT_LABEL, Provenance, Starter, is_cluster_label, parent_id};
 use rekindle_statemachine::apps::resolutions::open_steps;
 use rekindle_statemachine::apps::rollback::AffectedStep;
 use rekindle_statemachine::apps::summary::{BranchSummary, Details, RoleDetails, Status, StepSummary, Summary};
@@ -114,7 +114,11 @@ pub fn summary(summary: Summary) -> v1::AppSession {
     let labels = summary.labels.iter();
     let own = labels.filter(|(name, value)| is_cluster_label(&summary.id, summary.provenance.as_deref(), name, value));
     let cluster_labels = own.map(|(name, _)| name.clone()).collect();
+    let parent = parent_id(&summary.id, summary.provenance.as_deref(), summary.labels.get(PARENT_LABEL));
     v1::AppSession {
+        parent: parent.unwrap_or_default().to_owned(),
+        has_children: summary.has_children,
+        fair_key: summary.flow.fair_key,
         cluster_labels,
         generation: summary.generation.0,
         provenance: summary.provenance.and_then(|recorded| provenance(*recorded)),

@@ -61,6 +61,7 @@ pub use self::session::activity::{Activity, BranchSummary, Deaths, Log};
 pub use self::session::binding::{Binding, Choice, Floor, Pin};
 pub(crate) use self::session::flow::{BucketId, Deficit, FlowState, Remnant};
 pub use self::session::flow::{Debounce, Flow, SessionFlow};
+pub use self::session::labels::Labels;
 pub use self::session::lifecycle::{Lifecycle, Phase, Retry, Status};
 pub(crate) use self::session::lifecycle::{Pause, Stop};
 pub(crate) use self::session::offloaded::OffloadedSession;

@@ -157,6 +157,8 @@ pub enum Feature {
     IncrementalStorage,
     /// An app can answer a failure by rolling the table's row, or all roles, back to the stable line.
     Widening,
+    /// A child has its parent's labels and fair key, and roles read the labels with which their session started.
+    Inheritance,
     /// An operator can ask the roles of an app session for checkpoints.
     CheckpointRequests,
     /// A version can be a canary or be withdrawn, a start can choose one, and code without a version is ordered by its digest.
@@ -218,6 +220,7 @@ impl Feature {
             | Feature::ShownValues
             | Feature::ClockFromFirstRun
             | Feature::KnownRequests
+            | Feature::Inheritance
             | Feature::Imports
             | Feature::KeptKeys
             | Feature::IncrementalStorage

@@ -55,7 +55,7 @@ layout! {
 
 layout! {
     ChildRequest: app, id, input, timeout_ms, on_start, on_finish, detached, sizes;
-    extension: flow, is_protected if is_set;
+    extension: flow, is_protected if is_set, labels if is_set;
 }
 
 layout! {
@@ -63,18 +63,21 @@ layout! {
         recoveries, loss, notices;
     extension: level, stable_keys, follows_eviction, rollbacks, workflow, public_url, trace, reruns if is_set,
         waits if is_set, binding if is_set, deaths if is_set, grants if is_set, holds_key if is_set,
+        labels if is_set,
         deadline if is_set, priority if is_set;
 }
 
 layout! {
     Saved: app, network, seed, input, started, roles, timers, signals, signalled, steps, past_steps, version, external;
     extension: stable_keys, rollbacks, workflow, inbox, flow, apps, earlier if is_set, keeps_blobs if is_set,
+        labels if is_set,
         starts_fork if is_set, provenance if is_set, sessions if is_set, has_unchecked_past if is_set;
 }
 
 layout! {
     Summary: id, generation, app, revision, status, reason, started, finished, labels, agent;
     extension: workflow, flow if is_set, orphans if is_set, resolutions if is_set, provenance if is_set,
+        inherited_labels if is_set, has_children if is_set,
         erased_blobs if is_set, erased_at if is_set, versions if is_set;
 }
 
@@ -91,16 +94,18 @@ layout! {
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
         traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set, binding if is_set,
         deaths if is_set, grants if is_set, posts if is_set, provenance if is_set, has_unchecked_past if is_set,
-        holds if is_set, checkpoint if is_set;
+        holds if is_set, checkpoint if is_set, label_origins if is_set, has_children if is_set;
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, labels, provenance, apps, steps,
         timers, flow, traces, version, bytes, spilled_bytes, binding,
-        outgoing_signals: posts, has_unchecked_past,
+        outgoing_signals: posts, has_unchecked_past, label_origins,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause, holds },
         placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants, checkpoint },
         signals: Signals { buffered: signals, count: signalled, inbox, successor },
-        children: Children { parent, unfinished: children, refused: refused_children, dropped: dropped_children },
+        children: Children {
+            parent, unfinished: children, refused: refused_children, dropped: dropped_children, has_started: has_children,
+        },
         past: Past {
             input, roles, rollbacks, earlier,
             activity: Activity { past_steps, reruns, branches, recoveries, recovered, deaths, log, timeline },
@@ -166,6 +171,7 @@ const LEVEL_12: &[(Feature, Uses)] = &[
     (Feature::Imports, AppCommand::uses_imports),
     (Feature::UntakenResults, AppCommand::uses_untaken_results),
     (Feature::Widening, AppCommand::uses_widening),
+    (Feature::Inheritance, AppCommand::uses_inheritance),
     (Feature::CheckpointRequests, AppCommand::uses_checkpoint_requests),
     (Feature::Releases, AppCommand::uses_releases),
 ];
@@ -197,6 +203,16 @@ impl AppCommand {
             command => {
                 command.reports_change(|change| matches!(change, Change::Cut { rollback, .. } if rollback.is_widened()))
             }
+        }
+    }
+
+    fn uses_inheritance(&self) -> bool {
+        let overrides =
+            |record: &Record| matches!(record, Record::Child { request, .. } if request.overrides_inheritance());
+        match self {
+            AppCommand::Report(report) => report.records.iter().any(overrides),
+            AppCommand::Restore(restore) => restore.saved.labels.is_some() || !restore.saved.flow.fair_key.is_empty(),
+            _ => false,
         }
     }
 

@@ -20,15 +20,17 @@ layout! {
         record, freed_bytes, roles;
     extension: extras if is_set, refused_children if is_set, inbox if is_set, traces if is_set, flow if is_set,
         relocations if is_set, successor if is_set, binding if is_set, grants if is_set, outgoing_signals if is_set,
-        provenance if is_set, holds if is_set, checkpoint if is_set;
+        provenance if is_set, holds if is_set, checkpoint if is_set, label_origins if is_set, has_children if is_set;
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, labels, provenance, apps, steps,
-        timers, flow, traces, version, bytes, spilled_bytes, binding, outgoing_signals, has_unchecked_past,
+        timers, flow, traces, version, bytes, spilled_bytes, binding, outgoing_signals, has_unchecked_past, label_origins,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause, holds },
         placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants, checkpoint },
         signals: Signals { buffered: signals, count: signalled, inbox, successor },
-        children: Children { parent, unfinished: children, refused: refused_children, dropped: dropped_children },
+        children: Children {
+            parent, unfinished: children, refused: refused_children, dropped: dropped_children, has_started: has_children,
+        },
         past: OffloadedPast { record, bytes: freed_bytes, roles, extras },
     }
 }

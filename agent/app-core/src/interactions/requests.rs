@@ -120,6 +120,12 @@ fn check_lengths(request: &FromWorker) -> Result<(), Violation> {
         FromWorker::Sleep { key, .. } | FromWorker::Listen { key, .. } if key.len() > limits::KEY_BYTES => {
             Err(long_key())
         }
+        FromWorker::Call { labels, .. }
+            if labels.len() > limits::LABELS
+                || labels.iter().any(|(name, value)| name.len().max(value.len()) > limits::LABEL_BYTES) =>
+        {
+            Err(Violation::Frame("the labels of a child exceed the limits of a session's labels".to_owned()))
+        }
         FromWorker::Call { sizes, .. }
             if sizes.keys().map(|family| family.len() + 1).sum::<usize>() > limits::KEY_BYTES =>
         {
@@ -195,6 +201,7 @@ fn queue(
             sizes,
             trace,
             flow,
+            labels,
             protected,
             mut signature,
             ..
@@ -204,7 +211,7 @@ fn queue(
             let [on_start, on_finish] = waits.clone().map(|wait| wait.map(|(_, key)| key));
             let (id, app) = (child_id(track, env, &name), excerpt(&app, limits::LABEL_BYTES));
             let detached = on_finish.is_none();
-            let flow = Flow { key: bounded_key(&flow.key), ..flow };
+            let flow = Flow { key: bounded_key(&flow.key), fair_key: bounded_key(&flow.fair_key), ..flow };
             let child = ChildRequest {
                 app,
                 id,
@@ -216,7 +223,13 @@ fn queue(
                 sizes,
                 flow,
                 is_protected: protected,
+                labels,
             };
+            if child.overrides_inheritance() && !env.rules.inheritance {
+                return Err(Violation::Frame(
+                    "the `labels` and `fair_key` of a child need feature level 12".to_owned(),
+                ));
+            }
             // The request that is answered last registers the child, so that a replay does so for as long as it waits.
             let mut cause = Some(Cause::Child(Box::new(child), span));
             for (request, own) in waits.into_iter().flatten().rev() {

@@ -1,6 +1,7 @@
 //! Starts an instance of each role whose start is due.
 
 use rekindle_protocol::network::Family;
+use rekindle_statemachine::apps::model::Labels;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::features::Level;
@@ -27,6 +28,7 @@ pub(super) struct Identity {
     pub(super) started: EntryTime,
     pub(super) trace: Option<TraceContext>,
     pub(super) priority: Option<i32>,
+    pub(super) labels: Option<Labels>,
 }
 
 pub(super) fn launch(
@@ -141,6 +143,7 @@ fn ledger(
     Box::new(LedgerInfo {
         extended: true,
         priority: identity.priority,
+        labels: identity.labels.clone(),
         remaining_ms: env.remaining_ms(),
         stops: true,
         links: true,

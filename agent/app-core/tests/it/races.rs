@@ -191,7 +191,7 @@ impl World {
         let start = Start {
             signal: Some(Box::new(delivery)),
             reuses_finished: self.race == Race::Return { reuses_id: true },
-            flow: Flow { key: "table".to_owned(), priority: 0 },
+            flow: Flow { key: "table".to_owned(), ..Flow::default() },
             ..world::start(&id)
         };
         match self.cluster.apply(AppCommand::Start(Box::new(start))) {

@@ -133,7 +133,10 @@ impl Cluster {
                 AppEffect::Direct { host, session } => self.directives.push((host, session)),
                 AppEffect::History(write) => self.write(write),
                 AppEffect::Changed(session) => self.check_ledger(session),
-                AppEffect::Event(_) | AppEffect::RevisionsChanged | AppEffect::Measured { .. } => {}
+                AppEffect::Event(_)
+                | AppEffect::RevisionsChanged
+                | AppEffect::Measured { .. }
+                | AppEffect::ChildReplaced { .. } => {}
             }
         }
         applied.reply

@@ -134,6 +134,9 @@ pub enum FromWorker {
         trace: Option<Box<TraceContext>>,
         #[serde(default, skip_serializing_if = "is_default")]
         flow: Flow,
+        /// They override those of the parent.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        labels: BTreeMap<String, String>,
         /// The child is part of a cleanup, so a stop does not cancel it.
         #[serde(default, skip_serializing_if = "is_default")]
         protected: bool,

@@ -39,6 +39,7 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
         command.arg(format!("--events={}", args.events));
         command.args(args.workflow.iter().map(|name| format!("--workflow={name}")));
         command.args(args.signal.iter().map(|signal| format!("--signal={signal}")));
+        command.args(args.label.iter().map(|(name, value)| format!("--label={name}={value}")));
         command.args(args.patch_off.iter().map(|name| format!("--patch-off={name}")));
         command.args(args.app.iter().map(|file| format!("--app={file}")));
         command.args(args.sizes.flags());

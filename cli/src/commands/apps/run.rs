@@ -37,13 +37,14 @@ use crate::commands::{Interrupts, block_on_agent};
 
 pub(crate) fn run(args: &Run, global: &Global, output: &Output) -> Result<ExitCode> {
     let deployment_file = Some(args.file.as_path()).filter(|file| is_deployment_file(file));
-    let launch = Launch::read(
+    let mut launch = Launch::read(
         deployment_file,
         args.session.as_deref(),
         args.input.as_deref(),
         &args.sizes,
         args.from.as_deref(),
     )?;
+    launch.request.labels = args.label.iter().cloned().collect();
     let (id, answers) = (launch.request.id.clone(), Answers::new(&args.signal, args.web.is_some())?);
     block_on_agent(async {
         let mut app = AppFile::read_local(&args.file, &args.env, Lint::Off).await?;

@@ -16,6 +16,7 @@ mod rewind;
 pub(super) mod signals;
 pub(crate) mod start;
 mod timeline;
+mod tree;
 
 use std::process::ExitCode;
 
@@ -169,11 +170,12 @@ fn run_other(command: &AppSession, global: &Global, output: &Output) -> Result<E
         match command {
             AppSession::Result { session } => return await_result(&client, session, false, output).await,
             AppSession::Request(args) => signals::request(&client, args, output).await?,
-            AppSession::Stream { session, role, after } => {
+            AppSession::Stream { session, role, after, children } => {
                 let role = role.clone().unwrap_or_default();
-                feeds::stream(&client, v1::AppStreamRequest { id: session.clone(), role, after: *after }, output)
-                    .await?;
+                let request = v1::AppStreamRequest { id: session.clone(), role, after: *after, children: *children };
+                feeds::stream(&client, request, output).await?;
             }
+            AppSession::Tree { session } => tree::show(&client, &find(&client, session).await?, output).await?,
             AppSession::Pause(Stop { session, reason, .. }) => {
                 let id = session.as_deref().unwrap_or_default();
                 control(&client, control_request(id, AppAction::Pause, reason.as_deref()), output).await?;

@@ -120,7 +120,9 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
         ("version", session.version.clone()),
         ("patches", session.patches_off.iter().map(|name| name.clone() + " off").collect::<Vec<_>>().join(", ")),
         ("agent", session.agent.clone()),
+        ("parent", session.parent.clone()),
         ("key", session.key.clone()),
+        ("fair key", session.fair_key.clone()),
         ("priority", if session.priority == 0 { String::new() } else { session.priority.to_string() }),
         ("labels", labels.join(", ")),
         ("input", value(session.input.as_ref())),
@@ -130,6 +132,7 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
         lines.push(format!("{name:9}{}", excerpt(text, VALUE_CHARS)));
     }
     lines.extend(placement(session));
+    lines.extend(family_hint(session));
     for role in session.roles.iter().filter(|role| role.published.is_some()) {
         let published = excerpt(&value(role.published.as_ref()), VALUE_CHARS);
         lines.push(format!("{} has published {published}", shown(&role.name)));
@@ -191,6 +194,16 @@ pub(super) fn orphans(steps: &[v1::AppAffectedStep], limit: usize) -> String {
         lines.push(format!("and {} more, which `-o json` lists", steps.len() - limit));
     }
     lines.join("\n")
+}
+
+/// The command that leads to a paused descendant, or else to all descendants.
+fn family_hint(session: &v1::AppSession) -> Option<String> {
+    let hint = if session.paused_descendant.is_empty() {
+        format!("hint: `rekindle session tree {}` shows its children", positional(&session.id))
+    } else {
+        format!("hint: `rekindle session show {}` shows its paused descendant", positional(&session.paused_descendant))
+    };
+    (session.has_children || !session.paused_descendant.is_empty()).then(|| shown(&hint))
 }
 
 /// The roles on each agent, if the session runs on several agents.

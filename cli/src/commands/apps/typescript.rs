@@ -35,6 +35,7 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
         "inputFile": input.path().to_string_lossy(),
         "workflow": args.workflow,
         "signals": args.signal,
+        "labels": args.label,
         "sizes": args.sizes.by_family(),
         "patchesOff": Some(&args.patch_off).filter(|names| !names.is_empty()),
         "maxCrashes": args.events,

@@ -816,7 +816,7 @@ class AppCallError(_message.Message):
     def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., details: _Optional[bytes] = ...) -> None: ...
 
 class AppSession(_message.Message):
-    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "resolved_steps", "workflow", "waiting_for", "wakes_ms", "held_by", "stranded", "retrying", "version", "outdated", "patches_off", "generation", "provenance", "cluster_labels")
+    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "resolved_steps", "workflow", "waiting_for", "wakes_ms", "held_by", "stranded", "retrying", "version", "outdated", "patches_off", "generation", "provenance", "cluster_labels", "parent", "has_children", "paused_descendant", "fair_key")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -857,6 +857,10 @@ class AppSession(_message.Message):
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     PROVENANCE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_LABELS_FIELD_NUMBER: _ClassVar[int]
+    PARENT_FIELD_NUMBER: _ClassVar[int]
+    HAS_CHILDREN_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_DESCENDANT_FIELD_NUMBER: _ClassVar[int]
+    FAIR_KEY_FIELD_NUMBER: _ClassVar[int]
     id: str
     app: str
     revision: int
@@ -890,7 +894,11 @@ class AppSession(_message.Message):
     generation: int
     provenance: AppProvenance
     cluster_labels: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., resolved_steps: _Optional[_Iterable[_Union[AppResolution, _Mapping]]] = ..., workflow: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., wakes_ms: _Optional[int] = ..., held_by: _Optional[_Iterable[str]] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[_Union[AppRetry, _Mapping]] = ..., version: _Optional[str] = ..., outdated: _Optional[bool] = ..., patches_off: _Optional[_Iterable[str]] = ..., generation: _Optional[int] = ..., provenance: _Optional[_Union[AppProvenance, _Mapping]] = ..., cluster_labels: _Optional[_Iterable[str]] = ...) -> None: ...
+    parent: str
+    has_children: bool
+    paused_descendant: str
+    fair_key: str
+    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., resolved_steps: _Optional[_Iterable[_Union[AppResolution, _Mapping]]] = ..., workflow: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., wakes_ms: _Optional[int] = ..., held_by: _Optional[_Iterable[str]] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[_Union[AppRetry, _Mapping]] = ..., version: _Optional[str] = ..., outdated: _Optional[bool] = ..., patches_off: _Optional[_Iterable[str]] = ..., generation: _Optional[int] = ..., provenance: _Optional[_Union[AppProvenance, _Mapping]] = ..., cluster_labels: _Optional[_Iterable[str]] = ..., parent: _Optional[str] = ..., has_children: _Optional[bool] = ..., paused_descendant: _Optional[str] = ..., fair_key: _Optional[str] = ...) -> None: ...
 
 class AppProvenance(_message.Message):
     __slots__ = ("ancestors", "is_fork", "schedule")
@@ -1331,7 +1339,7 @@ class AppRolePlace(_message.Message):
     def __init__(self, state: _Optional[int] = ..., roles: _Optional[_Iterable[str]] = ..., next: _Optional[_Iterable[str]] = ..., sends: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppListRequest(_message.Message):
-    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search", "stranded", "retrying", "until_ms", "orphaned", "ended_since_ms", "ended_until_ms", "runs_of", "descendants_of", "version")
+    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search", "stranded", "retrying", "until_ms", "orphaned", "ended_since_ms", "ended_until_ms", "runs_of", "descendants_of", "roots", "own_labels", "version")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1354,6 +1362,8 @@ class AppListRequest(_message.Message):
     ENDED_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     RUNS_OF_FIELD_NUMBER: _ClassVar[int]
     DESCENDANTS_OF_FIELD_NUMBER: _ClassVar[int]
+    ROOTS_FIELD_NUMBER: _ClassVar[int]
+    OWN_LABELS_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     app: str
     status: _containers.RepeatedScalarFieldContainer[AppStatus]
@@ -1370,8 +1380,10 @@ class AppListRequest(_message.Message):
     ended_until_ms: int
     runs_of: _containers.RepeatedScalarFieldContainer[str]
     descendants_of: _containers.RepeatedScalarFieldContainer[str]
+    roots: bool
+    own_labels: bool
     version: str
-    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[bool] = ..., until_ms: _Optional[int] = ..., orphaned: _Optional[bool] = ..., ended_since_ms: _Optional[int] = ..., ended_until_ms: _Optional[int] = ..., runs_of: _Optional[_Iterable[str]] = ..., descendants_of: _Optional[_Iterable[str]] = ..., version: _Optional[str] = ...) -> None: ...
+    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[bool] = ..., until_ms: _Optional[int] = ..., orphaned: _Optional[bool] = ..., ended_since_ms: _Optional[int] = ..., ended_until_ms: _Optional[int] = ..., runs_of: _Optional[_Iterable[str]] = ..., descendants_of: _Optional[_Iterable[str]] = ..., roots: _Optional[bool] = ..., own_labels: _Optional[bool] = ..., version: _Optional[str] = ...) -> None: ...
 
 class AppListReply(_message.Message):
     __slots__ = ("sessions", "next_page_token")
@@ -1609,30 +1621,34 @@ class AppOutput(_message.Message):
     def __init__(self, number: _Optional[int] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ...) -> None: ...
 
 class AppStreamRequest(_message.Message):
-    __slots__ = ("id", "role", "after")
+    __slots__ = ("id", "role", "after", "children")
     ID_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    CHILDREN_FIELD_NUMBER: _ClassVar[int]
     id: str
     role: str
     after: int
-    def __init__(self, id: _Optional[str] = ..., role: _Optional[str] = ..., after: _Optional[int] = ...) -> None: ...
+    children: bool
+    def __init__(self, id: _Optional[str] = ..., role: _Optional[str] = ..., after: _Optional[int] = ..., children: _Optional[bool] = ...) -> None: ...
 
 class AppStreamEvent(_message.Message):
-    __slots__ = ("cursor", "role", "scope", "index", "payload", "retracted")
+    __slots__ = ("cursor", "role", "scope", "index", "payload", "retracted", "session")
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     SCOPE_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     RETRACTED_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
     cursor: int
     role: str
     scope: str
     index: int
     payload: Payload
     retracted: bool
-    def __init__(self, cursor: _Optional[int] = ..., role: _Optional[str] = ..., scope: _Optional[str] = ..., index: _Optional[int] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., retracted: _Optional[bool] = ...) -> None: ...
+    session: str
+    def __init__(self, cursor: _Optional[int] = ..., role: _Optional[str] = ..., scope: _Optional[str] = ..., index: _Optional[int] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., retracted: _Optional[bool] = ..., session: _Optional[str] = ...) -> None: ...
 
 class AppLogsRequest(_message.Message):
     __slots__ = ("id", "after", "follow")

@@ -32,20 +32,27 @@ pub(super) fn stream<T>(router: &Arc<Router>, request: v1::AppStreamRequest) -> 
 where
     T: Decode + Send + 'static,
 {
-    let mut lengths = HashMap::<(String, String), u64>::new();
+    let mut lengths = HashMap::<(String, String, String), u64>::new();
     let read = move |request: &mut v1::AppStreamRequest, event: v1::AppStreamEvent| {
-        let v1::AppStreamEvent { cursor, role, scope, index, payload, retracted } = event;
+        let v1::AppStreamEvent { cursor, role, scope, index, payload, retracted, session } = event;
         request.after = cursor;
-        let length = lengths.entry((role.clone(), scope.clone())).or_default();
+        let length = lengths.entry((session.clone(), role.clone(), scope.clone())).or_default();
+        let session = Some(session).filter(|id| !id.is_empty());
         let mut events = Vec::new();
         // A value that replaces earlier ones, as after a change of leader, follows their retraction.
         if index < *length {
             *length = index;
-            events.push(StreamEvent { value: None, role: role.clone(), scope: scope.clone(), index });
+            events.push(StreamEvent {
+                value: None,
+                role: role.clone(),
+                scope: scope.clone(),
+                index,
+                session: session.clone(),
+            });
         }
         if !retracted {
             *length = index + 1;
-            events.push(StreamEvent { value: Some(models::payload(payload).decode()?), role, scope, index });
+            events.push(StreamEvent { value: Some(models::payload(payload).decode()?), role, scope, index, session });
         }
         Ok(events)
     };

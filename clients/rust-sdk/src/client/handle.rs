@@ -84,8 +84,18 @@ impl Handle {
 
     /// The provisional output of a role, or of all roles, and its retractions, until the session has finished.
     pub fn stream<T: Decode + Send + 'static>(&self, role: Option<&str>) -> Items<StreamEvent<T>> {
-        let (id, role) = (self.id.clone(), role.unwrap_or_default().to_owned());
-        feeds::stream(&self.router, v1::AppStreamRequest { id, role, after: 0 })
+        self.stream_of(role, false)
+    }
+
+    /// Like [`Handle::stream`], but merged with the streams of the descendants that the token covers. Each event names its session,
+    /// and the values of a child that a rollback replaces are retracted.
+    pub fn stream_with_children<T: Decode + Send + 'static>(&self, role: Option<&str>) -> Items<StreamEvent<T>> {
+        self.stream_of(role, true)
+    }
+
+    fn stream_of<T: Decode + Send + 'static>(&self, role: Option<&str>, children: bool) -> Items<StreamEvent<T>> {
+        let role = role.unwrap_or_default().to_owned();
+        feeds::stream(&self.router, v1::AppStreamRequest { id: self.id.clone(), role, after: 0, children })
     }
 
     /// The session's log; with `follow`, until the session has finished.

@@ -62,6 +62,10 @@ pub struct SessionInfo {
     pub key: Option<String>,
     /// Its priority among waiting sessions.
     pub priority: i32,
+    /// The session that has started it as a child.
+    pub parent: Option<String>,
+    /// The oldest of its descendants that has a pause of its own.
+    pub paused_descendant: Option<String>,
     /// Its input.
     pub input: Payload,
     /// Its result, once it has completed.
@@ -142,6 +146,8 @@ pub struct StreamEvent<T> {
     pub scope: String,
     /// The position within the role and scope, from 0.
     pub index: u64,
+    /// In a stream with children: the session to which the role belongs.
+    pub session: Option<String>,
 }
 
 /// A line of a session's log.
@@ -213,6 +219,8 @@ impl TryFrom<v1::AppSession> for SessionInfo {
             agent: Some(session.agent).filter(|agent| !agent.is_empty()),
             key: Some(session.key).filter(|key| !key.is_empty()),
             priority: session.priority,
+            parent: Some(session.parent).filter(|id| !id.is_empty()),
+            paused_descendant: Some(session.paused_descendant).filter(|id| !id.is_empty()),
             input: payload(session.input),
             result: payload(session.result),
             steps: steps.collect(),

@@ -20,7 +20,6 @@ use crate::payload::{Decode, Encode, Payload, milliseconds};
 
 const VALUE_BYTES: usize = 512 << 10;
 const NAME_BYTES: usize = 64;
-const LABEL_BYTES: usize = 256;
 const REASON_BYTES: usize = 4_000;
 
 /// A wait for a signal, which [`Context::signal`] prepares.
@@ -144,14 +143,18 @@ impl Context {
     /// [`ErrorKind::Limit`] if the key or the value exceeds 256 bytes.
     pub fn label(&self, key: &str, value: &str) -> Result<(), Error> {
         drop(self.instance.enter("label")?);
-        if key.len().max(value.len()) > LABEL_BYTES {
-            return Err(Error::new(
-                ErrorKind::Limit,
-                format!("a label's key and value have at most {LABEL_BYTES} bytes"),
-            ));
-        }
+        crate::labels::check(key, value)?;
         self.instance.port.write(ToAgent::Label { key: key.to_owned(), value: value.to_owned() });
         Ok(())
+    }
+
+    /// The labels with which the session started, without the cluster's own, such as `parent`. [`Context::label`] does not change
+    /// them, so replays and forks read the same. Logs have them in a span of the target `rekindle::labels` and the level `DEBUG`.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] below feature level 12.
+    pub fn labels(&self) -> Result<&std::collections::BTreeMap<String, String>, Error> {
+        crate::labels::of(&self.instance.start, "labels")
     }
 }
 

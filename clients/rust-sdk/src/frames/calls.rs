@@ -9,6 +9,8 @@ pub(crate) const KEY_BYTES: usize = 1_000;
 pub(crate) struct Flow {
     pub(crate) key: String,
     pub(crate) priority: i32,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) fair_key: String,
 }
 
 #[derive(Clone, Debug, Serialize)]

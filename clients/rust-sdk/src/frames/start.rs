@@ -52,6 +52,11 @@ impl Start {
         self.ledger.as_ref().map_or(0, |ledger| ledger.priority)
     }
 
+    /// `None` below feature level 12.
+    pub(crate) fn labels(&self) -> Option<&BTreeMap<String, String>> {
+        self.ledger.as_ref()?.labels.as_ref()
+    }
+
     pub(crate) fn takes_signatures(&self) -> bool {
         self.ledger.as_ref().is_some_and(|ledger| ledger.matching.is_some() && !ledger.nondeterministic)
     }
@@ -71,6 +76,8 @@ pub(crate) struct Ledger {
     stops: bool,
     /// That of the session.
     priority: i32,
+    /// Those with which the session started.
+    labels: Option<BTreeMap<String, String>>,
     /// Set from feature level 8 on.
     matching: Option<Matching>,
     /// Identifies the session in `late`.

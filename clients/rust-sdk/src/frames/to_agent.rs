@@ -34,6 +34,8 @@ pub(crate) enum ToAgent {
         sizes: BTreeMap<String, u32>,
         #[serde(skip_serializing_if = "Option::is_none")]
         flow: Option<Flow>,
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        labels: BTreeMap<String, String>,
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         protected: bool,
         #[serde(skip_serializing_if = "Option::is_none")]

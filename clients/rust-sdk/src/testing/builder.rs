@@ -222,6 +222,12 @@ impl<O: Decode> Test<O> {
         self
     }
 
+    /// Gives the session a label.
+    pub fn label(mut self, name: &str, value: &str) -> Self {
+        self.options.labels.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
     /// The size of a family, instead of its `count`.
     pub fn size(mut self, family: &str, members: u32) -> Self {
         self.options.sizes.insert(family.to_owned(), members);

@@ -24,6 +24,7 @@ pub(super) struct Options {
     pub(super) seed: String,
     pub(super) start_ms: u64,
     pub(super) sizes: BTreeMap<String, u32>,
+    pub(super) labels: BTreeMap<String, String>,
     pub(super) patches_off: Option<Vec<String>>,
     pub(super) cancel_after_ms: Option<u64>,
     pub(super) inject: Option<Crash>,

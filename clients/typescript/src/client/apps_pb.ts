@@ -110,6 +110,10 @@ export const MESSAGES = {
     generation: [310, "uint64"],
     provenance: [311, "AppProvenance", "optional"],
     clusterLabels: [312, "string", "repeated"],
+    parent: [330, "string"],
+    hasChildren: [331, "bool"],
+    pausedDescendant: [332, "string"],
+    fairKey: [333, "string"],
   },
   AppWaitRequest: {
     id: [1, "string"],
@@ -132,6 +136,8 @@ export const MESSAGES = {
     endedUntilMs: [242, "uint64"],
     runsOf: [243, "string", "repeated"],
     descendantsOf: [244, "string", "repeated"],
+    roots: [330, "bool"],
+    ownLabels: [331, "bool"],
     version: [245, "string"],
   },
   AppListReply: {
@@ -276,6 +282,7 @@ export const MESSAGES = {
     id: [1, "string"],
     role: [2, "string"],
     after: [3, "uint64"],
+    children: [4, "bool"],
   },
   AppStreamEvent: {
     cursor: [1, "uint64"],
@@ -284,6 +291,7 @@ export const MESSAGES = {
     index: [4, "uint64"],
     payload: [5, "Payload", "optional"],
     retracted: [6, "bool"],
+    session: [7, "string"],
   },
   AppLogsRequest: {
     id: [1, "string"],

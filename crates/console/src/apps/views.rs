@@ -103,6 +103,10 @@ pub struct Summary<'a> {
     agent: Option<&'a str>,
     key: Option<&'a str>,
     priority: i32,
+    fair_key: Option<&'a str>,
+    parent: Option<&'a str>,
+    has_children: bool,
+    paused_descendant: Option<&'a str>,
     orphaned_step_count: u64,
     stranded: bool,
     waiting_for: &'a [String],
@@ -128,6 +132,10 @@ impl<'a> Summary<'a> {
             agent: Some(session.agent.as_str()).filter(|agent| !agent.is_empty()),
             key: Some(session.key.as_str()).filter(|key| !key.is_empty()),
             priority: session.priority,
+            fair_key: Some(session.fair_key.as_str()).filter(|key| !key.is_empty()),
+            parent: Some(session.parent.as_str()).filter(|id| !id.is_empty()),
+            has_children: session.has_children,
+            paused_descendant: Some(session.paused_descendant.as_str()).filter(|id| !id.is_empty()),
             orphaned_step_count: session.orphaned_step_count,
             stranded: session.stranded,
             waiting_for: &session.waiting_for,
@@ -254,8 +262,11 @@ pub fn output(role: &str, it: &v1::AppOutput) -> WithPayload {
 }
 
 pub fn stream_event(it: &v1::AppStreamEvent) -> WithPayload {
-    let fields =
+    let mut fields =
         json!({"cursor": it.cursor, "role": it.role, "scope": it.scope, "index": it.index, "retracted": it.retracted});
+    if !it.session.is_empty() {
+        fields["session"] = json!(it.session);
+    }
     with_payload(fields, it.payload.as_ref())
 }
 

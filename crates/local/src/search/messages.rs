@@ -89,6 +89,8 @@ pub(super) struct Options {
     #[serde(default)]
     pub(super) content_type: String,
     pub(super) sizes: BTreeMap<String, u32>,
+    #[serde(default)]
+    pub(super) labels: BTreeMap<String, String>,
     /// The patches of the protocol that the session has off. Default: none, and then each valid combination in further runs.
     pub(super) patches_off: Option<BTreeSet<String>>,
     pub(super) cancel_after_ms: Option<u64>,

@@ -144,9 +144,15 @@ impl Plan {
 
     /// A new cluster, on which the session has started.
     pub(super) fn start(&self) -> Result<World, Fault> {
-        let Options { app, session, start_ms, .. } = &self.options;
-        World::start(&self.apps, (app.clone(), session.clone()), self.input.clone(), EntryTime(*start_ms))
-            .map_err(|error| Fault::new(Kind::Usage, format!("{error:#}")))
+        let Options { app, session, labels, start_ms, .. } = &self.options;
+        World::start(
+            &self.apps,
+            (app.clone(), session.clone()),
+            self.input.clone(),
+            labels.clone(),
+            EntryTime(*start_ms),
+        )
+        .map_err(|error| Fault::new(Kind::Usage, format!("{error:#}")))
     }
 
     pub(super) fn spec(&self, app: &str, workflow: &str) -> Option<&Arc<RevisionSpec>> {

@@ -74,6 +74,7 @@ impl World {
         apps: &[Arc<RevisionSpec>],
         (app, session): (String, String),
         input: Payload,
+        labels: BTreeMap<String, String>,
         now: EntryTime,
     ) -> Result<Self> {
         let host = Host { agent: AgentId("test".to_owned()), instance: AgentInstance(1) };
@@ -109,7 +110,7 @@ impl World {
             world.apply(AppCommand::Deploy(Arc::new(without_extra_processes(spec, Hosting::Process))))?;
         }
         let input = world.store_if_large(input);
-        let (id, labels) = (world.session.clone(), BTreeMap::new());
+        let id = world.session.clone();
         let start = Start {
             app,
             id,

@@ -21,6 +21,15 @@ pub(super) struct Position {
     follow: Option<bool>,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct StreamPosition {
+    role: String,
+    after: u64,
+    follow: Option<bool>,
+    children: bool,
+}
+
 impl Position {
     /// A client that reconnects repeats its URL, so the header overrides the parameter.
     fn after(&self, headers: &HeaderMap) -> Result<u64, ApiError> {
@@ -44,14 +53,15 @@ pub(super) async fn outputs(
 pub(super) async fn stream(
     Caller(client): Caller,
     Segments(id): Segments<String>,
-    Parameters(position): Parameters<Position>,
+    Parameters(StreamPosition { role, after, follow, children }): Parameters<StreamPosition>,
     headers: HeaderMap,
 ) -> Reply {
+    let position = Position { role, after, follow };
     if position.follow == Some(false) {
         return Err(ApiError::invalid("a stream always follows its session"));
     }
     let after = position.after(&headers)?;
-    let events = client.app_stream(v1::AppStreamRequest { id, role: position.role, after }).await?;
+    let events = client.app_stream(v1::AppStreamRequest { id, role: position.role, after, children }).await?;
     Ok(respond(events.map_ok(|it| event("stream", &views::stream_event(&it)).id(it.cursor.to_string())).boxed()))
 }
 

@@ -7,6 +7,7 @@ use axum::Json;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
+use rekindle_console::apps::tree::Tree;
 use rekindle_console::apps::{random_id, timeline, views};
 use rekindle_proto::status::INPUT_MISMATCH;
 use rekindle_proto::v1::{self, AppAction};
@@ -177,6 +178,15 @@ pub(super) async fn timeline(Caller(client): Caller, Segments(id): Segments<Stri
     Ok(Json(timeline::view(&client.app_session_timeline(&id).await?)).into_response())
 }
 
+pub(super) async fn tree(Caller(client): Caller, Segments(id): Segments<String>) -> Reply {
+    let found = client.find_session(&id, false).await?;
+    let Some(v1::found_session::Kind::App(summary)) = found.kind else {
+        return Err(ApiError::invalid("the cluster's leader is of an earlier release, and cannot show this session"));
+    };
+    let root = v1::AppSession { generation: found.generation, ..*summary };
+    Ok(Json(Tree::read(&client, &root).await?.json()).into_response())
+}
+
 pub(super) async fn result(
     Caller(client): Caller,
     Segments(id): Segments<String>,
@@ -210,6 +220,8 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
             "stranded" => request.stranded = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "retrying" => request.retrying = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "orphaned" => request.orphaned = value.parse().map_err(|_| invalid("`true` or `false`"))?,
+            "roots" => request.roots = value.parse().map_err(|_| invalid("`true` or `false`"))?,
+            "own_labels" => request.own_labels = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "status" => {
                 for status in value.split(',') {
                     request.push_status(views::parse_status(status).map_err(|error| ApiError::invalid(&error))?);
@@ -221,7 +233,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
             }
             _ => {
                 let known = "app, status, label, search, since_ms, until_ms, ended_since_ms, ended_until_ms, limit, \
-                             page_token, stranded, retrying, orphaned, version";
+                             page_token, stranded, retrying, orphaned, version, roots, own_labels";
                 return Err(ApiError::invalid(&format!("unknown parameter `{name}`, expected one of {known}")));
             }
         }

@@ -169,8 +169,8 @@ impl AgentStream {
                 ToLeader::Report(report) => commands.push(AppCommand::Report(report)),
                 ToLeader::Delegation(id, stage) => commands.push(AppCommand::Delegation(id, stage)),
                 ToLeader::Stream(session, event) if self.directives.is_assigned(session) => {
-                    replica.apps().streams.push(session, event, replica.now());
-                    replica.apps().touch(session);
+                    let now = replica.now();
+                    replica.apps().stream(replica.state().apps(), session, event, now);
                 }
                 ToLeader::Vacated(session) => commands.push(AppCommand::Vacated(session, self.host.clone())),
                 ToLeader::Resources(resources) => self.mailbox.declare(resources),

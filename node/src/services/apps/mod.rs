@@ -253,7 +253,7 @@ impl v1::applications_server::Applications for AppsService {
                 .and_then(|(_, spec)| Placement::new(&state, hosts).choose(&id, spec, &binding))
         };
         let trace = TraceContext::parse(&request.traceparent, &request.tracestate);
-        let flow = Flow { key: request.key, priority: request.priority };
+        let flow = Flow { key: request.key, priority: request.priority, ..Flow::default() };
         let debounce = match request.debounce_ms {
             0 => None,
             quiet_ms => Some(Debounce { quiet_ms, scope: caller.access()?.sessions }),

@@ -26,6 +26,8 @@ impl Summary {
             started: self.started,
             finished: self.finished,
             labels: BTreeMap::from([(ERASED_LABEL.to_owned(), "true".to_owned())]),
+            inherited_labels: <_>::default(),
+            has_children: self.has_children,
             agent: None,
             workflow: self.workflow.clone(),
             flow: Flow::default(),

@@ -29,6 +29,10 @@ pub struct Summary {
     pub started: EntryTime,
     pub finished: Option<EntryTime>,
     pub labels: BTreeMap<String, String>,
+    /// See [`AppSession::inherited_labels`].
+    pub inherited_labels: BTreeSet<String>,
+    /// It has started a child, at feature level 12 or later.
+    pub has_children: bool,
     pub agent: Option<AgentId>,
     pub workflow: String,
     pub flow: Flow,
@@ -93,6 +97,8 @@ impl Summary {
             started: session.lifecycle.started,
             finished: None,
             labels: session.labels.clone(),
+            inherited_labels: session.inherited_labels().clone(),
+            has_children: session.children.has_started,
             agent: session.host().map(|host| host.agent.clone()),
             workflow: session.workflow.clone(),
             flow: session.flow.options(),

@@ -15,6 +15,11 @@ pub enum AppEffect {
         session: Generation,
     },
     Changed(Generation),
+    /// A rollback has taken this child out of its parent's run, so the readers of the parent's stream discard its values. May be repeated.
+    ChildReplaced {
+        parent: Generation,
+        child: SessionId,
+    },
     Event(Arc<AppEvent>),
     RevisionsChanged,
     History(HistoryWrite),

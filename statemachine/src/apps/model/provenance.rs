@@ -25,6 +25,11 @@ pub const ERASED_LABEL: &str = "erased";
 /// The labels that the cluster sets. Its own values are ids, names and times.
 pub const CLUSTER_LABELS: [&str; 5] = [PARENT_LABEL, ORIGINAL_LABEL, SCHEDULE_LABEL, RESTORED_LABEL, ERASED_LABEL];
 
+/// Whether the cluster uses this name. No child inherits such a label, and no role reads it.
+pub fn is_reserved_label(name: &str) -> bool {
+    CLUSTER_LABELS.contains(&name) || name == PAUSED_BY_RESTORE_LABEL
+}
+
 /// A session has one from feature level 11 on, unless a client has started it without any of the [`CLUSTER_LABELS`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -79,6 +84,14 @@ pub fn is_cluster_label(id: &SessionId, provenance: Option<&Provenance>, name: &
         // The label's origin is unknown, but it only repeats a part of the id.
         (PARENT_LABEL | SCHEDULE_LABEL, None | Some(Starter::Unrecorded)) => id.0.contains(value),
         _ => false,
+    }
+}
+
+/// The id of the session that has started this one as its child. `label` is its [`PARENT_LABEL`].
+pub fn parent_id<'a>(id: &SessionId, provenance: Option<&'a Provenance>, label: Option<&'a String>) -> Option<&'a str> {
+    match provenance {
+        Some(Provenance { starter: Starter::Parent, ancestors, .. }) => Some(&ancestors.first()?.id.0),
+        _ => label.map(String::as_str).filter(|value| is_cluster_label(id, provenance, PARENT_LABEL, value)),
     }
 }
 

@@ -8,7 +8,7 @@ use rekindle_protocol::network::Network;
 use super::provenance::Provenance;
 use super::revision::workflows::qualified;
 use super::{
-    AppSession, EarlierCopy, Event, Flow, Inbox, Journal, Payload, Question, RevisionSpec, Rollbacks, Signal,
+    AppSession, EarlierCopy, Event, Flow, Inbox, Journal, Labels, Payload, Question, RevisionSpec, Rollbacks, Signal,
     StepSummary, Timers,
 };
 use crate::cluster::features::Feature;
@@ -44,6 +44,8 @@ pub struct Saved {
     pub workflow: String,
     pub inbox: Option<Box<Inbox>>,
     pub flow: Flow,
+    /// See [`AppSession::start_labels`]. `None` if the session has not run at feature level 12, so that no role has read them.
+    pub labels: Option<Labels>,
     /// See [`AppSession::apps`].
     pub apps: String,
     /// See [`Start::sessions`](super::Start::sessions).
@@ -101,6 +103,7 @@ impl Saved {
                 .has(Feature::Extensions)
                 .then(|| session.rollbacks().unwrap_or_default()),
             flow: session.flow.options(),
+            labels: session.placement.rules().inheritance.then(|| session.start_labels()),
             earlier: Vec::new(),
             keeps_blobs: false,
             starts_fork: false,

@@ -7,6 +7,7 @@ pub(crate) mod activity;
 pub(crate) mod binding;
 pub(crate) mod flow;
 pub(crate) mod holds;
+pub(crate) mod labels;
 pub(crate) mod lifecycle;
 pub(crate) mod offloaded;
 mod packing;
@@ -25,10 +26,11 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
+use self::labels::LabelOrigins;
 use self::packing::PackedRollbacks;
 use self::past::{AnyPast, Past, PastChange};
 use self::placement::seats;
-use super::provenance::Provenance;
+use super::provenance::{Ancestor, Provenance};
 use super::{
     AppEffect, Binding, ChildRequest, Children, Event, Exchange, Journal, Lifecycle, LogLine, OutgoingSignals, Payload,
     Phase, Placement, Question, RequestKey, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals, Timers,
@@ -67,6 +69,7 @@ pub struct AppSession<P: ?Sized = Past> {
     /// It has moved to a protocol that may differ in the messages before its checkpoints.
     pub has_unchecked_past: bool,
     pub labels: BTreeMap<String, String>,
+    pub(crate) label_origins: Option<Box<LabelOrigins>>,
     pub provenance: Option<Box<Provenance>>,
     /// The prefix of the apps that it and its descendants may start as children.
     pub apps: String,
@@ -104,6 +107,7 @@ impl<P> AppSession<P> {
             stable_keys: self.stable_keys,
             has_unchecked_past: self.has_unchecked_past,
             labels: self.labels,
+            label_origins: self.label_origins,
             provenance: self.provenance,
             apps: self.apps,
             lifecycle: self.lifecycle,
@@ -196,6 +200,13 @@ impl<P: AnyPast + ?Sized> AppSession<P> {
     /// An estimate of the further memory that it takes once it is loaded.
     pub fn offloaded_bytes(&self) -> u64 {
         self.past.offloaded().map_or(0, |past| past.bytes)
+    }
+
+    /// Its parent, that session's parent, and so on. A fork has none, and neither has a child from before feature level 11.
+    pub fn ancestors(&self) -> &[Ancestor] {
+        let recorded = self.provenance.as_ref().map_or(&[][..], |provenance| &provenance.ancestors[..]);
+        let depth = self.children.parent.map_or(0, |parent| usize::from(parent.depth));
+        &recorded[..depth.min(recorded.len())]
     }
 
     /// The id that a child gets, and the one that it gets if an earlier session holds the first.

@@ -5,8 +5,10 @@
 //! parent's and from the role's key, so it starts once however often the role replays.
 //!
 //! A child that finds its queue full stays requested, and the parent retries after a delay.
+//!
+//! A child gets the labels that its parent has at that moment, and takes turns under its parent's key, unless the request overrides them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
@@ -14,7 +16,7 @@ use rekindle_protocol::network::Network;
 use super::context::ApplyContext;
 use super::lifecycle::{holds, scheduling, starting};
 use crate::apps::model::interactions::children::ChildStage;
-use crate::apps::model::interactions::ledger::{LeftoverId, STARTED_KEY};
+use crate::apps::model::interactions::ledger::{LeftoverId, STARTED_KEY, Standing, Withdrawn};
 use crate::apps::model::provenance::{Ancestor, PARENT_LABEL, Provenance, RESTORED_LABEL, Starter};
 use crate::apps::model::session::with_suffix;
 use crate::apps::model::{
@@ -45,6 +47,22 @@ pub(crate) fn drop_child(session: &mut AppSession, role: RoleId, key: &str) {
     session.timers.remove(role, |timer| is_its(&timer.key));
     let dropped = session.children.unfinished.extract(|it| it.role == role && it.request.keys().any(|own| is_its(own)));
     session.children.dropped.extend(dropped.iter().filter_map(|child| child.generation));
+}
+
+/// Announces the children that a rollback has taken out of the run: those among `withdrawn`, and with `has_orphaned` the orphaned ones.
+pub(crate) fn announce_replaced(
+    session: &AppSession,
+    withdrawn: &[Withdrawn],
+    has_orphaned: bool,
+    effects: &mut Vec<AppEffect>,
+) {
+    let ledger = session.past.rollbacks.iter().filter(|_| has_orphaned);
+    let leftovers = ledger.flat_map(|ledger| ledger.leftovers()).map(|(.., leftover)| leftover);
+    let orphaned = leftovers.filter(|leftover| leftover.standing == Standing::Orphaned);
+    for leftover in orphaned.chain(withdrawn.iter().map(|it| &it.leftover)).filter(|it| it.call.is_child()) {
+        let child = SessionId(leftover.call.listed_name().to_owned());
+        effects.push(AppEffect::ChildReplaced { parent: session.generation, child });
+    }
 }
 
 /// Gives a leftover child, and its outcomes so far, to another member of the pool, which waits for it under this id.
@@ -101,6 +119,20 @@ pub(crate) fn start_sized(context: &mut ApplyContext<'_>, child: &StartChild) ->
     Ok(AppReply::Done)
 }
 
+/// Gives a child's start the labels and the fair key of its parent, or those of the request. Returns the names of the parent's labels.
+fn inherit(start: &mut Start, parent: &AppSession, request: &ChildRequest) -> BTreeSet<String> {
+    let mut inherited = parent.user_labels();
+    inherited.retain(|name, _| !request.labels.contains_key(name));
+    let names = inherited.keys().cloned().collect();
+    for (name, value) in inherited.into_iter().chain(request.labels.clone()) {
+        start.labels.entry(name).or_insert(value);
+    }
+    if start.flow.fair_key.is_empty() {
+        start.flow.fair_key = parent.flow.lane();
+    }
+    names
+}
+
 /// Starts the child at this position of its parent's list, or tells the parent why it cannot start.
 fn start_child(
     context: &mut ApplyContext<'_>,
@@ -140,6 +172,8 @@ fn start_child(
         sessions: parent.session_prefix().to_owned(),
         ..Start::default()
     };
+    let inherits = context.level.has(Feature::Inheritance);
+    let inherited = if inherits { inherit(&mut start, parent, request) } else { BTreeSet::new() };
     let is_detached = request.detached;
     let depth = parent.children.parent.map_or(1, |parent| parent.depth + 1);
     let deployer = context.state.revision(parent.revision).map(|revision| &revision.spec.apps);
@@ -165,7 +199,10 @@ fn start_child(
         })
     };
     if let Ok(child) = started {
-        context.change(child, |child, _, _| child.children.parent = Some(Parent { generation, depth }))?;
+        context.change(child, |child, _, _| {
+            child.children.parent = Some(Parent { generation, depth });
+            child.mark_inherited(inherited);
+        })?;
         if !is_detached {
             holds::inherit(context, generation, child);
         }
@@ -176,9 +213,11 @@ fn start_child(
     }
     context.change(generation, |parent, _, effects| {
         parent.children.end_backoff();
+        parent.children.has_started |= inherits && started.is_ok();
         parent.traces.forget_child(&parent.children.unfinished[at].request.id.clone());
         let mut child = parent.children.unfinished.get_mut(at);
         (child.generation, child.request.input) = (started.as_ref().ok().copied(), Payload::default());
+        child.request.labels.clear();
         let (role, on_start, detached) = (child.role, child.request.on_start.take(), child.request.detached);
         let ledger = parent.past.rollbacks.as_mut().filter(|_| start.id != child.request.id);
         if let Some(calls) = ledger.and_then(|it| it.effects.get_mut(&role)) {

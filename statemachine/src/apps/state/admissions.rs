@@ -22,21 +22,22 @@ impl Admissions {
     pub(crate) fn update(&mut self, session: &Keys<'_>, app: &str, is_added: bool) {
         let (has_key, workflow) = (!session.flow.key().is_empty(), &*session.workflow);
         if has_key && session.flow.is_debouncing(&session.phase) {
-            let burst = (app.to_owned(), session.flow.lane(), session.generation);
+            let burst = (app.to_owned(), session.flow.key().to_owned(), session.generation);
             _ = if is_added { self.bursts.insert(burst) } else { self.bursts.remove(&burst) };
         }
-        let is_counted = session.is_admitted && (has_key || !workflow.is_empty());
+        let lane = session.flow.admission_lane();
+        let is_counted = session.is_admitted && (!lane.is_empty() || !workflow.is_empty());
         if *session.phase != Phase::Queued && !is_counted {
             return;
         }
         let queues = self.queues.entry(app.to_owned()).or_default();
         let queue = queues.entry(workflow.to_owned()).or_default();
         if is_counted {
-            let holder = (session.flow.lane(), session.generation);
+            let holder = (lane.clone(), session.generation);
             _ = if is_added { queue.holders.insert(holder) } else { queue.holders.remove(&holder) };
-            queue.sessions.set_active(session.flow.lane(), is_added);
+            queue.sessions.set_active(lane, is_added);
         } else {
-            queue.sessions.set_waiting(session.flow.lane(), queue_item(session.generation, &session.flow), is_added);
+            queue.sessions.set_waiting(lane, queue_item(session.generation, &session.flow), is_added);
         }
         if queue.sessions.is_empty() && queues.remove(workflow).is_some() && queues.is_empty() {
             self.queues.remove(app);
@@ -71,7 +72,8 @@ impl Admissions {
     pub(crate) fn may_admit(&self, apps: &Apps, session: &SessionHead, app: &str, active: u64) -> bool {
         let limit = apps.app(app).and_then(|app| app.max_concurrent);
         let allows = |(workflow, queue): (&String, &Queue)| {
-            let (lane, item) = (session.flow.lane(), queue_item(session.generation, &session.flow));
+            let lane = session.flow.admission_lane();
+            let item = queue_item(session.generation, &session.flow);
             let free = free_slots(apps, (app, workflow), queue.active());
             // Keys compete only for a `max_concurrent`, and workflows only for that of their app.
             if *workflow != session.workflow {
@@ -89,7 +91,7 @@ impl Admissions {
     pub(crate) fn successor(&self, session: &SessionHead, app: &str) -> Option<Generation> {
         let queues = self.queues.get(app)?;
         let queue = queues.get(&session.workflow).filter(|queue| queue.sessions.lanes() > 1 || queues.len() > 1)?;
-        queue.sessions.first_in(session.flow.key())
+        queue.sessions.first_in(&session.flow.admission_lane())
     }
 
     /// Whether a workflow has reached its own `max_concurrent`.

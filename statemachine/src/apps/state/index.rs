@@ -24,6 +24,8 @@ pub struct AppIndex {
     unplaced: BTreeSet<Generation>,
     bound: BTreeMap<Binding, BTreeSet<Generation>>,
     sizing: BTreeSet<Generation>,
+    /// By ancestor, which may have finished.
+    paused_descendants: BTreeMap<Generation, BTreeSet<Generation>>,
     queues: BTreeMap<String, BTreeSet<Generation>>,
     active: BTreeMap<String, BTreeSet<Generation>>,
     revisions: BTreeMap<RevisionId, u64>,
@@ -85,6 +87,11 @@ impl AppIndex {
         }
         for (keys, is_added) in changes(|old, new| old.has_sized_children == new.has_sized_children) {
             set(&mut self.sizing, keys.generation, is_added && keys.has_sized_children);
+        }
+        for (keys, is_added) in changes(|old, new| old.paused_below == new.paused_below) {
+            for ancestor in &keys.paused_below {
+                set_in(&mut self.paused_descendants, ancestor, keys.generation, is_added);
+            }
         }
         for (keys, is_added) in changes(|old, new| old.is_admitted == new.is_admitted) {
             set_in(&mut self.active, app, keys.generation, is_added && keys.is_admitted);
@@ -196,6 +203,11 @@ impl AppIndex {
     /// Sessions with children that wait for their protocol to be compiled, oldest first.
     pub fn sizing(&self) -> impl Iterator<Item = Generation> {
         self.sizing.iter().copied()
+    }
+
+    /// The descendants of a session that have a pause of their own, oldest first.
+    pub fn paused_descendants(&self, ancestor: Generation) -> impl Iterator<Item = Generation> {
+        self.paused_descendants.get(&ancestor).into_iter().flatten().copied()
     }
 
     pub fn load(&self, host: &Host) -> usize {

@@ -21,6 +21,8 @@ pub(crate) struct Keys<'a> {
     pub(super) is_admitted: bool,
     pub(super) has_unplaced_seats: bool,
     pub(super) has_sized_children: bool,
+    /// Its ancestors, while it has a pause of its own.
+    pub(super) paused_below: Vec<Generation>,
     pub(super) bytes: u64,
     pub(super) offloaded_bytes: u64,
 }
@@ -40,6 +42,7 @@ impl<'a> Keys<'a> {
             is_admitted: session.lifecycle.admitted,
             has_unplaced_seats: session.placement.unplaced().next().is_some(),
             has_sized_children: session.children.sized().next().is_some(),
+            paused_below: paused_below(session),
             bytes: session.memory(),
             offloaded_bytes: session.offloaded_bytes(),
         }
@@ -60,10 +63,20 @@ impl<'a> Keys<'a> {
             is_admitted: self.is_admitted,
             has_unplaced_seats: self.has_unplaced_seats,
             has_sized_children: self.has_sized_children,
+            paused_below: self.paused_below,
             bytes: self.bytes,
             offloaded_bytes: self.offloaded_bytes,
         }
     }
+}
+
+fn paused_below(session: &SessionHead) -> Vec<Generation> {
+    if session.lifecycle.phase != Phase::Paused || session.lifecycle.pause.is_none() {
+        return Vec::new();
+    }
+    // A child from before feature level 11 knows only its parent.
+    let parent = session.children.parent.map(|parent| parent.generation);
+    parent.into_iter().chain(session.ancestors().iter().skip(1).map(|ancestor| ancestor.generation)).collect()
 }
 
 /// Whether both have the same revisions, workflow and phase.

@@ -15,8 +15,8 @@ use crate::apps::model::interactions::permits::Grant;
 use crate::apps::model::session::placement::{Permit, Stage};
 use crate::apps::model::{
     AppSession, Binding, CheckpointRequest, Cut, DEADLINE_KEY, Deaths, DelegationId, Event, FiredTimer, Journal,
-    Layout, Payload, Pin, REFERENCE, Record, Relocations, Report, Reruns, Reshape, Resources, RevisionId, RevisionSpec,
-    Rollback, Rollbacks, Signal, StepGrants, TraceContext,
+    Labels, Layout, Payload, Pin, REFERENCE, Record, Relocations, Report, Reruns, Reshape, Resources, RevisionId,
+    RevisionSpec, Rollback, Rollbacks, Signal, StepGrants, TraceContext,
 };
 use crate::cluster::features::{Feature, Level};
 use crate::cluster::leases::Host;
@@ -182,6 +182,8 @@ pub struct Assignment {
     pub grants: StepGrants,
     /// Whether `max_concurrent_per_key` applies to it. Set from [`Feature::Grants`] on.
     pub holds_key: bool,
+    /// See [`AppSession::start_labels`]. Set from [`Feature::Inheritance`] on.
+    pub labels: Option<Labels>,
     /// See `Apps::deadline`. The leader sets it from [`Feature::Deadlines`] on.
     pub deadline: Option<EntryTime>,
     /// Set from [`Feature::Priorities`] on.
@@ -248,6 +250,7 @@ impl From<&AppSession> for Assignment {
             waits: if session.placement.rules().matching { open_waits(session) } else { BTreeMap::new() },
             grants: session.placement.grants.clone(),
             holds_key: session.placement.rules().grants && session.flow.max_concurrent_per_key().is_some(),
+            labels: session.placement.rules().inheritance.then(|| session.start_labels()),
             deadline: None,
             priority: visible_priority(session, session.placement.level),
         }
@@ -264,6 +267,7 @@ impl Assignment {
             rollbacks: session.rollbacks(),
             priority,
             reruns,
+            labels: level.has(Feature::Inheritance).then(|| session.start_labels()),
             waits: open_waits(session),
             ..session.into()
         }

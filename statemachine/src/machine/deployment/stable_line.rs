@@ -136,6 +136,7 @@ impl StableLine {
             workflow: spec.workflow.clone(),
             inbox: None,
             flow: <_>::default(),
+            labels: None,
             apps: String::new(),
             sessions: String::new(),
             earlier: Vec::new(),

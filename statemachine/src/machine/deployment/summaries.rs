@@ -63,6 +63,8 @@ impl StoredSession<'_> {
             started: real_time(clock, session.started),
             finished,
             labels: <_>::default(),
+            inherited_labels: <_>::default(),
+            has_children: false,
             agent: None,
             workflow: String::new(),
             flow: <_>::default(),

@@ -325,6 +325,7 @@ fn a_child_waits_for_the_lookup_of_its_id_and_avoids_one_in_the_store() {
         sizes: BTreeMap::new(),
         flow: <_>::default(),
         is_protected: false,
+        labels: BTreeMap::new(),
     };
     let records = vec![Record::Child { role: RoleId(0), request: Box::new(request) }];
     node.commit(AppCommand::Report(Report { session, epoch, sequence: 1, records }));

@@ -95,15 +95,19 @@ pub(crate) fn sleep(
             // The SDKs put the child's own key between the round and the occurrence.
             let own_key = key.split_once('/').and_then(|(_, rest)| rest.rsplit_once('/')).map_or(key, |(name, _)| name);
             let names = callback_names_in(&request.input.data);
+            let mut target =
+                serde_json::json!([own_key, request.flow.key, request.detached, request.on_start.is_some()])
+                    .to_string();
+            // The child reads its labels, so one with other labels is another child.
+            if !request.labels.is_empty() {
+                target += &serde_json::json!(request.labels).to_string();
+            }
             let is_compared = track.is_exposed || signature.is_some();
             let shown = is_compared.then(|| format!("{}, {}", request.app, preview(&request.input, SHOWN_BYTES)));
             Call {
                 form: Form::Full,
                 shown: excerpt(&timeline.arguments(shown.as_deref()), SHOWN_BYTES),
-                request: Some(digest_of(
-                    serde_json::json!([own_key, request.flow.key, request.detached, request.on_start.is_some()])
-                        .to_string(),
-                )),
+                request: Some(digest_of(target)),
                 callbacks: is_callback
                     .map(|is_callback| names.filter(|name| is_callback(name)).take(limits::CALLBACKS).collect())
                     .unwrap_or_default(),

@@ -302,6 +302,7 @@ impl Ctx {
                     signature: None,
                     trace: None,
                     flow: <_>::default(),
+                    labels: <_>::default(),
                     protected: false,
                     started: None,
                     request,

@@ -566,6 +566,7 @@ impl Instance {
                 sizes: BTreeMap::new(),
                 trace: None,
                 flow: <_>::default(),
+                labels: BTreeMap::new(),
                 protected: false,
                 content_type: None,
             };

@@ -221,7 +221,9 @@ fn run(
 ) -> Result<ExitCode> {
     block_on(async {
         let client = client(global)?;
-        let (selected, left) = select(&client, &bulk.filter, scope).await?;
+        // A pause or a cancellation reaches children through their parent, and other actions must not spread to them unasked.
+        let filter = SessionFilter { own_labels: !bulk.inherited, ..bulk.filter.clone() };
+        let (selected, left) = select(&client, &filter, scope).await?;
         if let Some(left) = &left {
             left.warn();
         }

@@ -105,13 +105,15 @@ pub(crate) async fn stream(client: &Client, request: v1::AppStreamRequest, outpu
     while !output.is_closed()
         && let Some(event) = events.try_next().await?
     {
+        let session = if event.session.is_empty() { String::new() } else { format!("{} ", shown(&event.session)) };
         if event.retracted && output.is_text() {
             let scope =
                 if event.scope.is_empty() { String::new() } else { format!(" in step {}", shown(&event.scope)) };
-            say(&format!("{}: retracted the values{scope} from index {} on", shown(&event.role), event.index));
+            say(&format!("{session}{}: retracted the values{scope} from index {} on", shown(&event.role), event.index));
             continue;
         }
-        let prefix = if has_role { String::new() } else { format!("{}: ", shown(&event.role)) };
+        let is_implied = has_role && session.is_empty();
+        let prefix = if is_implied { String::new() } else { format!("{session}{}: ", shown(&event.role)) };
         output.value(&views::stream_event(&event), |_| prefix + text::value(event.payload.as_ref()).as_str())?;
     }
     Ok(())

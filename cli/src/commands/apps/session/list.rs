@@ -66,12 +66,13 @@ pub(crate) async fn matches(
     statuses: &[v1::AppStatus],
     limit: u32,
 ) -> Result<Matches> {
-    // An earlier release would ignore the filter, and a bulk command would then act on every version.
-    if filter.version.is_some()
+    // An earlier release would ignore the filter, and a bulk command would then act on more sessions.
+    let newer_filter = filter.version.as_ref().map(|_| "--version").or(filter.roots.then_some("--roots"));
+    if let Some(flag) = newer_filter
         && client.get_status(v1::GetStatusRequest::default()).await?.level < Feature::Releases.since().0
     {
         anyhow::bail!(
-            "--version needs feature level 12\nhint: finish the upgrade; `rekindle cluster level` shows the level"
+            "{flag} needs feature level 12\nhint: finish the upgrade; `rekindle cluster level` shows the level"
         );
     }
     let page = |page_token: String, limit: u32| {
@@ -83,6 +84,8 @@ pub(crate) async fn matches(
             stranded: filter.stranded,
             version: filter.version.clone().unwrap_or_default(),
             retrying: filter.retrying,
+            roots: filter.roots,
+            own_labels: filter.own_labels,
             orphaned: filter.orphaned,
             limit,
             page_token,
@@ -102,7 +105,7 @@ pub(crate) async fn matches(
     }
 }
 
-fn details(session: &v1::AppSession) -> String {
+pub(super) fn details(session: &v1::AppSession) -> String {
     // `session show` has the hints.
     let cause = session.reason.split("\nhint: ").next().unwrap_or_default();
     let reason = format!("{}{cause}", if session.stranded { "stranded: " } else { "" });

@@ -61,7 +61,9 @@ async fn read(cluster: &ClusterService, id: &SessionId) -> Result<(Circumstances
         return Ok(run_blocking(|| {
             let Assignment { generation, epoch, children, follows_eviction, notices, .. } = (&**session).into();
             let circumstances = Circumstances { generation, epoch, children, follows_eviction, stop: notices.stop };
+            // New code may read the labels in a trial, even if the session has yet to run.
             let mut saved = Saved::copy(session, &revision.spec);
+            saved.labels = Some(session.start_labels());
             if let Some(fields) = inputs::unread_fields(&apps, session) {
                 inputs::note_fields(saved.rollbacks.get_or_insert_default(), session.past.roles.len(), &fields);
             }

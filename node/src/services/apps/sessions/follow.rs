@@ -10,6 +10,7 @@ use rekindle_proto::convert::apps as convert;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::directive::StreamEvent;
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::session::{Outputs, Phase};
@@ -227,8 +228,10 @@ pub(crate) async fn changes(
             v1::AppSession { input: None, result: None, ..convert::session(found.summary(), found.details()) };
         status::explain(&cluster.replica, &mut session);
         let questions: Vec<_> = session.roles.iter().map(|role| (role.question.clone(), role.waits.clone())).collect();
-        let now = Some((session.status, session.reason.clone(), questions, session.recoveries.clone()));
+        let reason = session.reason.clone();
         waiting::describe(&cluster.replica, &access, &mut session);
+        let now =
+            Some((session.status, reason, session.paused_descendant.clone(), questions, session.recoveries.clone()));
         Ok(if std::mem::replace(&mut last, now) == last { Vec::new() } else { vec![session] })
     }))
 }
@@ -273,23 +276,68 @@ pub(crate) async fn provisional(
     caller: Caller,
     request: v1::AppStreamRequest,
 ) -> Result<BoxStream<'static, Result<v1::AppStreamEvent, Status>>, RequestError> {
-    let v1::AppStreamRequest { id, role, mut after } = request;
+    let v1::AppStreamRequest { id, role, mut after, children } = request;
     let follower = Follower::new(cluster, caller, id, false).await?;
-    follower.look().await?.role(&role)?;
+    let found = follower.look().await?;
+    if children {
+        return Ok(with_descendants(follower, role, after));
+    }
+    found.role(&role)?;
     Ok(follower.stream(true, move |cluster, found| {
         let events = cluster.replica.apps().streams.after(found.generation(), after);
         after = events.last().map_or(after, |(cursor, _)| *cursor);
         let wanted = events.into_iter().filter(|(_, event)| role.is_empty() || event.role == role);
-        let events = wanted.map(|(cursor, event)| v1::AppStreamEvent {
-            cursor,
-            role: event.role,
-            scope: event.scope,
-            index: event.index,
-            retracted: event.payload.is_none(),
-            payload: event.payload.map(Into::into),
-        });
-        Ok(events.collect())
+        Ok(wanted.map(|(cursor, event)| stream_event(cursor, "", event)).collect())
     }))
+}
+
+/// Merges the streams of a session and its descendants, until that session has finished. It reads only heads, because a parent is often
+/// offloaded while its children run.
+fn with_descendants(
+    follower: Follower,
+    role: String,
+    after: u64,
+) -> BoxStream<'static, Result<v1::AppStreamEvent, Status>> {
+    let changes = follower.cluster.replica.apps().subscribe(follower.generation, Interest::Family);
+    let follower = Follower { changes, ..follower };
+    let batches = stream::try_unfold((follower, role, after), |(mut follower, role, mut after)| async move {
+        loop {
+            let access = follower.caller.access()?;
+            let has_finished = follower.cluster.replica.state().apps().session(follower.generation).is_none();
+            let mut events = Vec::new();
+            for (cursor, descendant, event) in
+                follower.cluster.replica.apps().streams.of_family(follower.generation, after)
+            {
+                after = cursor;
+                let is_covered =
+                    descendant.as_ref().is_none_or(|it| access.covers_app_session((&it.app, &it.workflow), &it.id.0));
+                if is_covered && (role.is_empty() || event.role == role) {
+                    let id = descendant.as_ref().map_or(&follower.id, |it| &it.id);
+                    events.push(stream_event(cursor, &id.0, event));
+                }
+            }
+            if !events.is_empty() {
+                return Ok(Some((stream::iter(events.into_iter().map(Ok)), (follower, role, after))));
+            }
+            if has_finished {
+                return Ok::<_, Status>(None);
+            }
+            follower.changed().await?;
+        }
+    });
+    batches.try_flatten().boxed()
+}
+
+fn stream_event(cursor: u64, session: &str, event: StreamEvent) -> v1::AppStreamEvent {
+    v1::AppStreamEvent {
+        cursor,
+        session: session.to_owned(),
+        role: event.role,
+        scope: event.scope,
+        index: event.index,
+        retracted: event.payload.is_none(),
+        payload: event.payload.map(Into::into),
+    }
 }
 
 pub(crate) async fn logs(

@@ -11,7 +11,8 @@ use rekindle_statemachine::View;
 use rekindle_statemachine::access::{Access, Permission};
 use rekindle_statemachine::apps::history::{self, SUMMARIES_END};
 use rekindle_statemachine::apps::provenance::{
-    ORIGINAL_LABEL, Provenance, Relatives, Starter, ancestor_ids, is_cluster_label, possible_ancestors,
+    ORIGINAL_LABEL, PARENT_LABEL, Provenance, Relatives, Starter, ancestor_ids, is_cluster_label, parent_id,
+    possible_ancestors,
 };
 use rekindle_statemachine::apps::revision::rollout::DEFAULT_VERSION;
 use rekindle_statemachine::apps::summary::{Status, Summary};
@@ -177,7 +178,7 @@ impl Search {
         id: &SessionId,
         (app, workflow): (&str, &str),
         status: Status,
-        (labels, provenance): (&BTreeMap<String, String>, Option<&Provenance>),
+        (labels, inherited, provenance): (&BTreeMap<String, String>, &BTreeSet<String>, Option<&Provenance>),
     ) -> bool {
         let request = &self.request;
         let may_be_fork = self.names_original && provenance.is_none_or(|it| it.starter == Starter::Unrecorded);
@@ -191,6 +192,8 @@ impl Search {
         (self.relatives.is_empty() || self.relatives.includes(&id.0, ancestors))
             && self.matches_request(id, (app, workflow), status)
             && request.labels.iter().all(|(key, value)| labels.get(key) == Some(value) && is_visible(key, value))
+            && !(request.own_labels && request.labels.keys().any(|key| inherited.contains(key)))
+            && (!request.roots || parent_id(id, provenance, labels.get(PARENT_LABEL)).is_none())
             && self.access.covers_app_session((app, workflow), &id.0)
     }
 
@@ -231,7 +234,7 @@ impl Search {
                     &session.id,
                     (&revision.spec.app, &session.workflow),
                     Status::of(&session.lifecycle.phase),
-                    (&session.labels, session.provenance.as_deref()),
+                    (&session.labels, session.inherited_labels(), session.provenance.as_deref()),
                 )
                 && (!self.request.orphaned || session.past.open_step_count() > 0)
                 && (!self.request.retrying || Retrying::of(session).is_some())
@@ -325,7 +328,7 @@ impl Search {
                 &summary.id,
                 (&summary.app, &summary.workflow),
                 summary.status,
-                (&summary.labels, summary.provenance.as_deref()),
+                (&summary.labels, &summary.inherited_labels, summary.provenance.as_deref()),
             )
             && self.apps.session(summary.generation).is_none()
             && store.find(&self.apps, &summary.id)?.is_some_and(|known| known.generation == summary.generation)

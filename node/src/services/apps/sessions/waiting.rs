@@ -1,4 +1,5 @@
-//! Adds to the description of a session its version, what it waits for or retries, and the types of the answers that it expects.
+//! Adds to the description of a session its version, what it waits for or retries, a paused descendant, and the types of the answers that
+//! it expects.
 
 use rekindle_proto::v1;
 use rekindle_protocol::image::Direction;
@@ -8,11 +9,41 @@ use rekindle_statemachine::apps::revision::Revision;
 use rekindle_statemachine::apps::session::SessionHead;
 use rekindle_statemachine::apps::waiting::Waiting;
 use rekindle_statemachine::apps::{Apps, Retrying};
-use rekindle_statemachine::ids::SessionId;
+use rekindle_statemachine::ids::{Generation, SessionId};
 
 use crate::state::replica::Replica;
 
+/// The paused descendants among which one is sought that the caller may read.
+const EXAMINED_DESCENDANTS: usize = 100;
+
 pub(crate) fn describe(replica: &Replica, access: &Access, shown: &mut v1::AppSession) {
+    describe_own(replica, access, shown);
+    name_paused_descendant(replica, access, shown);
+}
+
+/// A session that is paused or has finished keeps its own reason.
+fn name_paused_descendant(replica: &Replica, access: &Access, shown: &mut v1::AppSession) {
+    let state = replica.state();
+    let apps = state.apps();
+    let paused = state.app_index().paused_descendants(Generation(shown.generation)).take(EXAMINED_DESCENDANTS);
+    let mut paused = paused.filter_map(|generation| apps.session(generation)).peekable();
+    if paused.peek().is_none() {
+        return;
+    }
+    let is_covered = |it: &&SessionHead| access.covers_app_session((&apps.spec_of(it).app, &it.workflow), &it.id.0);
+    let text = if let Some(descendant) = paused.find(is_covered) {
+        shown.paused_descendant.clone_from(&descendant.id.0);
+        let relation = if descendant.ancestors().len() > 1 { "descendant" } else { "child" };
+        format!("its {relation} `{}` is paused", descendant.id)
+    } else {
+        "a descendant that this token may not read is paused".to_owned()
+    };
+    if shown.finished_ms == 0 && shown.status() != v1::AppStatus::Paused {
+        shown.reason = if shown.reason.is_empty() { text } else { format!("{text}; {}", shown.reason) };
+    }
+}
+
+fn describe_own(replica: &Replica, access: &Access, shown: &mut v1::AppSession) {
     let state = replica.state();
     let apps = state.apps();
     if shown.version.is_empty() {
@@ -31,6 +62,7 @@ pub(crate) fn describe(replica: &Replica, access: &Access, shown: &mut v1::AppSe
     let Waiting { subjects, until, mut holders, warning } = Waiting::of(session, apps, state.app_index());
     holders.retain(|it| access.covers_app_session((&apps.spec_of(it).app, &it.workflow), &it.id.0));
     shown.held_by = holders.iter().map(|holder| holder.id.0.clone()).collect();
+    shown.has_children |= session.children.has_unfinished();
     shown.waiting_for = subjects;
     shown.wakes_ms = until.unwrap_or_default().0;
     if shown.reason.is_empty() {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
-use crate::apps::model::{Flow, Payload};
+use crate::apps::model::{Flow, Labels, Payload};
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::shared::{Listed, Listing, Place};
 
@@ -22,6 +22,8 @@ pub struct Children {
     pub(crate) refused: Option<Box<Refused>>,
     /// Children that a rollback has dropped and that must be cancelled. Empty between entries.
     pub(crate) dropped: Vec<Generation>,
+    /// It has started a child, at feature level 12 or later.
+    pub(crate) has_started: bool,
 }
 
 impl Children {
@@ -164,9 +166,16 @@ pub struct ChildRequest {
     pub flow: Flow,
     /// It is part of a cleanup in edition 3, so a stop of its parent does not cancel it.
     pub is_protected: bool,
+    /// They override those of its parent, and are removed once the child has started.
+    pub labels: Labels,
 }
 
 impl ChildRequest {
+    /// Whether it needs `Feature::Inheritance`.
+    pub fn overrides_inheritance(&self) -> bool {
+        !self.labels.is_empty() || !self.flow.fair_key.is_empty()
+    }
+
     pub fn keys(&self) -> impl Iterator<Item = &String> {
         self.on_start.iter().chain(&self.on_finish)
     }

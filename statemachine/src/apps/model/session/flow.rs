@@ -20,6 +20,9 @@ pub struct Flow {
     pub key: String,
     /// Higher ones come first.
     pub priority: i32,
+    /// The key under which a child takes turns. If it is empty, `key` serves for that too.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub fair_key: String,
 }
 
 impl Flow {
@@ -65,9 +68,22 @@ impl SessionFlow {
         self.0.as_ref().map_or(0, |state| state.flow.priority)
     }
 
-    /// The session's lane in the fair queue, which is its key. Sessions without a key share the empty lane.
+    fn fair_key(&self) -> Option<&str> {
+        self.0.as_ref().map(|state| state.flow.fair_key.as_str()).filter(|key| !key.is_empty())
+    }
+
+    /// The session's lane in the queues of step limits, which its children share. Sessions without any key share the empty lane.
     pub(crate) fn lane(&self) -> String {
-        self.key().to_owned()
+        self.fair_key().unwrap_or(self.key()).to_owned()
+    }
+
+    /// Its lane in the queue of its workflow. `max_concurrent_per_key` counts the sessions of a lane, so the key decides where that
+    /// applies, and the lane of a fair key begins with a character that no key has.
+    pub(crate) fn admission_lane(&self) -> String {
+        match self.fair_key().filter(|_| self.max_concurrent_per_key().is_none()) {
+            Some(fair_key) => format!("\0{fair_key}"),
+            None => self.key().to_owned(),
+        }
     }
 
     /// Applies the key, priority and debounce options of a start to the new session.

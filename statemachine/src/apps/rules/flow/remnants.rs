@@ -19,7 +19,7 @@ pub(crate) fn leave(context: &mut ApplyContext<'_>, generation: Generation) {
         hosts: session.host().into_iter().chain(delegates).cloned().collect(),
         app: context.state.spec_of(session).app.clone(),
         workflow: session.workflow.clone(),
-        key: session.flow.max_concurrent_per_key().map(|_| session.flow.lane()),
+        key: session.flow.max_concurrent_per_key().map(|_| session.flow.admission_lane()),
         limits: held.map(|permit| permit.limit.clone()).collect(),
         takeover_ms: session.placement.has_held_grants().then(|| context.state.spec_of(session).takeover_ms()),
     };

@@ -35,6 +35,7 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
         stable_keys: _,
         has_unchecked_past: _,
         labels: _,
+        label_origins: _,
         provenance: _,
         apps: _,
         lifecycle: _,

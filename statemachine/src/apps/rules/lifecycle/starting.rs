@@ -10,7 +10,7 @@ use rekindle_protocol::mutants::Mutant;
 use super::scheduling::wake;
 use super::{holds, moves, validation};
 use crate::apps::history::{Kind, app_hash};
-use crate::apps::model::provenance::{CLUSTER_LABELS, Provenance, Starter};
+use crate::apps::model::provenance::{CLUSTER_LABELS, Provenance, Starter, is_reserved_label};
 use crate::apps::model::{
     AppSession, Journal, Lifecycle, Outputs, Past, Pause, Pin, Question, Restore, RevisionId, RevisionSpec, RoleState,
     Saved, Start, effect, limits,
@@ -19,7 +19,7 @@ use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::supervision::revocations;
 use crate::apps::rules::supervision::rewind;
 use crate::apps::rules::{flow, observations, signals};
-use crate::cluster::features::Feature;
+use crate::cluster::features::{Feature, Level};
 use crate::encoding::bytes;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 use crate::printable::excerpt;
@@ -73,6 +73,9 @@ impl Saved {
         };
         session.past.roles = self.roles.iter().map(role).collect();
         session.has_unchecked_past = self.has_unchecked_past;
+        if let Some(labels) = &self.labels {
+            session.adopt_start_labels(labels);
+        }
         session.timers.clone_from(&self.timers);
         session.signals.buffered.clone_from(&self.signals);
         session.signals.inbox.clone_from(&self.inbox);
@@ -120,7 +123,7 @@ fn start_from(
     (saved, provenance): (Option<&Saved>, Option<Box<Provenance>>),
     accepted_for: Option<&Target>,
 ) -> Result<AppReply, Refusal> {
-    check(start)?;
+    check(start, context.level)?;
     flow::check(start)?;
     if let Some(reply) = flow::debounce(context, start) {
         return Ok(reply);
@@ -241,7 +244,7 @@ fn owner(context: &ApplyContext<'_>, id: &SessionId, name: &str) -> Option<bool>
     }
 }
 
-fn check(start: &Start) -> Result<(), Refusal> {
+fn check(start: &Start, level: Level) -> Result<(), Refusal> {
     let id = &start.id.0;
     if !(1..=limits::ID_BYTES).contains(&id.len()) || id.chars().any(char::is_control) {
         let (id, limit) = (excerpt(id, limits::NAME_BYTES), limits::ID_BYTES);
@@ -253,7 +256,9 @@ fn check(start: &Start) -> Result<(), Refusal> {
         return Err(Refusal::Invalid(format!("`{id}` cannot be a session id, because no URL can name it")));
     }
     let is_too_long = |(key, value): (&String, &String)| key.len().max(value.len()) > limits::LABEL_BYTES;
-    if start.labels.len() > limits::LABELS || start.labels.iter().any(is_too_long) {
+    // A child must be able to inherit all labels of its parent, besides getting the cluster's.
+    let counted = start.labels.keys().filter(|name| !(level.has(Feature::Inheritance) && is_reserved_label(name)));
+    if counted.count() > limits::LABELS || start.labels.iter().any(is_too_long) {
         let (count, bytes) = (limits::LABELS, limits::LABEL_BYTES);
         return Err(Refusal::Limit(format!(
             "a session has at most {count} labels, with keys and values of at most {bytes} bytes"

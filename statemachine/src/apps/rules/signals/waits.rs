@@ -70,7 +70,7 @@ pub(crate) fn apply_note(session: &mut AppSession, role: RoleId, note: &Note, no
             );
         }
         Note::Label { key, value } => {
-            let before = session.labels.insert(key.clone(), value.clone());
+            let before = session.change_label(key.clone(), Some(value.clone()));
             note_overwritten(session, role, Value::Label(key.clone(), before));
         }
         Note::Reply { signal, reply, held_for: None } => release_reply(session, *signal, reply.clone()),

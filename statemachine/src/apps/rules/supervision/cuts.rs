@@ -13,7 +13,7 @@ use crate::apps::model::{
     AppEffect, AppSession, Attempt, BACKOFF_KEY, Change, Cut, Decision, Event, FiredTimer, Origin, Recovery,
     RevisionSpec, Rewind, Rollback, Rollbacks, Signal, limits,
 };
-use crate::apps::rules::children::{drop_child, transfer_child};
+use crate::apps::rules::children::{announce_replaced, drop_child, transfer_child};
 use crate::apps::rules::signals::links;
 use crate::apps::rules::signals::waits::{release_reply, withdraw_waits};
 use crate::apps::rules::timeline::{note_refusal, note_rollback};
@@ -23,6 +23,8 @@ pub(crate) fn apply(session: &mut AppSession, spec: &RevisionSpec, change: &Chan
         note_refusal(session);
     }
     let withdrawn = session.rollbacks_mut().apply(change);
+    let may_orphan = matches!(change, Change::Ledger(Decision::Accept(_) | Decision::Conclude | Decision::Outdate(_)));
+    announce_replaced(session, &withdrawn, may_orphan, effects);
     withdrawals::withdraw(session, withdrawn);
     match change {
         Change::Call { call, .. } => session.bytes += call.bytes() as u64,
@@ -94,6 +96,7 @@ fn cut(
         if session.placement.rules().loss_reports {
             rollbacks.complete_plan(&mut rollback, &withdrawn, &session.signals.buffered);
         }
+        announce_replaced(session, &withdrawn, false, effects);
         withdrawals::withdraw(session, withdrawn);
     } else {
         rollbacks.cut(&mut rollback, execution, |cut| {

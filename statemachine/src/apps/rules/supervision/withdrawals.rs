@@ -69,8 +69,7 @@ pub(crate) fn cut(session: &mut AppSession, cut: &Cut, removed: &[Event], timers
         match value {
             Value::Published(Some(value)) => change_inbox(session, |inbox| drop(inbox.published.insert(role, value))),
             Value::Published(None) => change_inbox(session, |inbox| drop(inbox.published.remove(&role))),
-            Value::Label(key, Some(value)) => drop(session.labels.insert(key, value)),
-            Value::Label(key, None) => drop(session.labels.remove(&key)),
+            Value::Label(key, value) => drop(session.change_label(key, value)),
         }
     }
 }

@@ -99,7 +99,7 @@ impl Saved {
     /// `None` if the copy was too large to keep, or is from before a resize.
     fn open(&self, copy: &EarlierCopy) -> Option<Saved> {
         let saved = bytes::decode::<Saved>(&copy.encoded).ok().filter(|it| it.network == self.network)?;
-        Some(Saved { input: self.input.clone(), ..saved })
+        Some(Saved { input: self.input.clone(), labels: self.labels.clone(), ..saved })
     }
 
     /// Whatever was in flight when the copy was taken has ended after it, and runs again too.

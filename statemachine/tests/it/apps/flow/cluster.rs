@@ -76,7 +76,7 @@ pub(crate) fn start(id: &str, key: &str, priority: i32) -> Start {
         seed: [0; 16],
         host: None,
         network: None,
-        flow: Flow { key: key.to_owned(), priority },
+        flow: Flow { key: key.to_owned(), priority, ..Flow::default() },
         ..<_>::default()
     }
 }

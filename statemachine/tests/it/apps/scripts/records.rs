@@ -197,6 +197,7 @@ impl Script {
                     sizes: size.iter().map(|size| ("worker".to_owned(), size.parse().expect("a size"))).collect(),
                     flow: <_>::default(),
                     is_protected: verb == "shields",
+                    labels: <_>::default(),
                 };
                 Record::Child { role, request: Box::new(request) }
             }
