@@ -47,7 +47,8 @@ class App:
         max_restarts: Restarts of a role without progress before the session pauses.
         widen: Before that pause, restart the role's row of the recovery table from the stable line, and then all roles.
         strategy: With "all-for-one", every failure restarts all roles from the stable line. Default: "protocol".
-        evict_after: A session that waits this long for a timer or signal leaves its worker. 0: never.
+        evict_after: A session that waits this long for a timer or signal leaves its worker. 0: never. With the default of one
+            second, a session with a long journal may stay there for ten minutes, which saves its next replay.
         abort_timeout: A worker that cannot stop an instance in this time is killed.
         stall_timeout: A worker whose event loop is blocked for this long is killed. Default: no limit.
         takeover: How long a session waits for a silent attached worker that runs a step which must not run twice.
