@@ -67,7 +67,7 @@ from .serving.app import App
 from .signals import Callback, Request
 from .steps import step
 from .worker.replay.checkpoints.progress import NO_STATE
-from .worker.scope import current
+from .worker.scope import current, labels
 from .worker.steps import heartbeat, idempotency_key, last_heartbeat, remaining_time, step_attempt, step_cancelled
 from .workflows import Protocol
 
@@ -185,6 +185,7 @@ __all__ = [
     "current",
     "heartbeat",
     "idempotency_key",
+    "labels",
     "last_heartbeat",
     "read_csv",
     "register_codec",

@@ -77,6 +77,7 @@ def _dispatch(arguments: list[str]) -> None:
     )
     test.add_argument("--workflow", metavar="NAME", help="the workflow to run, if the app has several")
     test.add_argument("--size", metavar="FAMILY=N", action="append", default=[], help="the size of a role family")
+    test.add_argument("--label", metavar="NAME=VALUE", action="append", default=[], help="a label of the session")
     test.add_argument("--patch-off", metavar="NAME", action="append", help="a patch that the session has off")
     test.add_argument("--app", metavar="FILE", action="append", default=[], help="the app of a child session")
     test.add_argument("--service", metavar="FILE", action="append", default=[], help="another service of the app")
@@ -172,6 +173,7 @@ def _test(app: App, options: argparse.Namespace) -> None:
         _json("--input", options.input),
         signals=scripted,
         sizes=dict(map(_size, options.size)),
+        labels=dict(map(_label, options.label)),
         apps=map(load, options.app),
         patches_off=options.patch_off,
         play=_played(options.play),
@@ -217,6 +219,13 @@ def _choices(scripts: list[str]) -> dict[str, list[str]]:
             raise UsageError(f"--choose takes ROLE:LABEL, such as `bank:declined`, but got `{script}`")
         choices.setdefault(role, []).extend(labels.split(","))
     return choices
+
+
+def _label(text: str) -> tuple[str, str]:
+    name, separator, value = text.partition("=")
+    if not separator:
+        raise UsageError(f"--label takes NAME=VALUE, such as `tenant=ada`, but got `{text}`")
+    return name, value
 
 
 def _size(text: str) -> tuple[str, int]:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple
 from . import codecs, flow
 from .durations import Duration, milliseconds
 from .errors import SessionCancelled, SessionError, SessionFailed, SessionTerminated, SessionTimedOut, UsageError, printable
+from .session_labels import check_labels
 from .signatures import Result
 from .worker.replay import decoding
 from .worker.steps import signatures
@@ -104,6 +105,8 @@ def request(
     timeout: Duration | None,
     sizes: Mapping[str, int] | None,
     priority: int,
+    labels: Mapping[str, object] | None,
+    fair_key: object,
     started: bool,
     finished: bool,
 ) -> Requested:
@@ -116,7 +119,11 @@ def request(
             raise UsageError(f"the size of `{family}` must be a positive integer, but is {size!r}")
     if priority is UNNAMED_PRIORITY and run.inherits_priority:
         priority = run.priority
-    flow_fields = flow.child_flow(key, priority)
+    options = flow.child_flow(key, priority, fair_key)
+    if own_labels := check_labels(labels):
+        options["labels"] = own_labels
+    if (own_labels or fair_key is not None) and "labels" not in run.start["ledger"]:
+        raise UsageError("the `labels` and `fair_key` of a child need feature level 12")
     content_type, parts = codecs.check_size(codecs.encode(input), "the input of a child session")
     progress = run.progress
     name = printable(str(app if key is None else key)[:200])
@@ -144,7 +151,7 @@ def request(
             header[field] = number = run.link.next_request()
             run.timers[number] = answer
     run.tasks.is_concurrent = True
-    run.link.write_effect(json.dumps({**header, **flow_fields, "content_type": content_type}), parts)
+    run.link.write_effect(json.dumps({**header, **options, "content_type": content_type}), parts)
     if finished:
         run.children.awaited[number] = unique
         if "protected" in header:

@@ -129,9 +129,11 @@ def check_priority(priority: object, error: Callable[[str], Exception]) -> int:
     return int(priority)
 
 
-def child_flow(key: object, priority: int) -> dict[str, Any]:
-    """Returns the fields that a child's key and priority add to the `call` frame."""
+def child_flow(key: object, priority: int, fair_key: object) -> dict[str, Any]:
+    """Returns the fields that a child's keys and priority add to the `call` frame."""
     flow = {"key": _key(key), "priority": check_priority(priority, UsageError)}
+    if turn := _key(fair_key):
+        flow["fair_key"] = turn
     return {"flow": flow} if any(flow.values()) else {}
 
 

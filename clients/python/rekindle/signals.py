@@ -16,6 +16,7 @@ from .callbacks import CallbackRequest, Verify
 from .codecs import plain
 from .durations import Duration, seconds
 from .errors import PayloadError, PayloadTooLarge, UsageError, printable
+from .session_labels import check_label
 from .worker.replay import decoding
 from .worker.steps import signatures
 
@@ -27,7 +28,6 @@ D = TypeVar("D")
 
 _VALUE_BYTES = 512 << 10
 _NAME_BYTES = 64
-_LABEL_BYTES = 256
 _PROMPT_CHARACTERS = 1000
 _SCALARS = (None, bool, int, float, str)
 """Their names are all that a form needs."""
@@ -333,11 +333,13 @@ class Signals:
         await run.credit.emit(fields + plain.digest_field(encoded), encoded, run.tasks.is_concurrent)
 
     def label(self, key: str, value: object) -> Awaitable[None]:
-        """Sets a label by which `client.list` and `session list` find the session. Awaiting the call is optional."""
-        run, text = self._enter("label"), printable(str(value))
-        if not isinstance(key, str) or max(len(printable(key).encode()), len(text.encode())) > _LABEL_BYTES:
-            raise UsageError(f"a label's key must be a string, and it and the value at most {_LABEL_BYTES} bytes each")
-        run.link.write(json.dumps({"type": "label", "key": printable(key), "value": text}))
+        """Sets a label by which `client.list` and `session list` find the session. Awaiting the call is optional.
+
+        The children that start later inherit it. It does not change `ctx.labels`.
+        """
+        run = self._enter("label")
+        name, text = check_label(key, value)
+        run.link.write(json.dumps({"type": "label", "key": name, "value": text}))
         return _Done()
 
     async def _next_signal(

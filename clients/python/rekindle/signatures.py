@@ -66,6 +66,8 @@ class CallOptions(TypedDict, total=False):
     timeout: Duration | None
     sizes: Mapping[str, int] | None
     priority: int
+    labels: Mapping[str, object] | None
+    fair_key: object
 
 
 class ChildOptions(CallOptions, total=False):

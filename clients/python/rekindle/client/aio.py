@@ -186,7 +186,7 @@ class AsyncClient(Erasing, _BaseClient):
             sizes: The sizes of role families. Default: each role's `count`.
             timeout: Cancels the session if it has not finished in this time after the delay.
             delay: The session starts after this duration, or at this aware `datetime`.
-            labels: For filtering in `list`.
+            labels: For filtering in `list`. Roles read them as `ctx.labels`, and children inherit them.
             signal: A pair `(name, payload)` for the new session, or for the unfinished one that has this id.
             reuse: "finished" deletes a finished session that has this id, and starts a new one. "existing" returns the
                 session that has this id, whatever its input.
@@ -236,15 +236,18 @@ class AsyncClient(Erasing, _BaseClient):
         ended_since: datetime | Duration | None = None,
         ended_until: datetime | Duration | None = None,
         version: str | None = None,
+        roots: bool = False,
     ) -> Items[SessionInfo]:
         """Yields the sessions that match all filters, newest first.
 
         The sessions have started at or after `since`, and before `until`. Each is a time or an age. `orphaned` selects those
         with unresolved orphaned steps. `ended_since` and `ended_until` limit the time of the end. `version` is the app's, or
-        `ROLE=VERSION`. Pages are fetched on demand.
+        `ROLE=VERSION`. `labels` also match the children that have inherited them, and `roots` leaves out all children. Pages
+        are fetched on demand.
         """
         request = messages.listing(app, status, labels, since, until, page_size, orphaned, ended_since, ended_until)
         request.version = "" if version is None else str(version)
+        request.roots = roots
         return self._pages(self._router, request)
 
     async def close(self) -> None:
@@ -408,9 +411,13 @@ class AsyncHandle(_BaseHandle[Result]):
         """
         return self._follow(self._router, feeds.Outputs(self.id, role, type, follow, after))
 
-    def stream(self, role: str | None = None, *, type: Any = None) -> Items[StreamEvent]:
-        """Yields the provisional output of a role, or of all roles, and its retractions until the session has finished."""
-        return self._follow(self._router, feeds.Stream(self.id, role, type))
+    def stream(self, role: str | None = None, *, type: Any = None, children: bool = False) -> Items[StreamEvent]:
+        """Yields the provisional output of a role, or of all roles, and its retractions until the session has finished.
+
+        `children` adds the streams of the descendants that the token covers, to which `role` and `type` apply too. Each event
+        then names its `session`, and the values of a child that a rollback or a repair replaces are retracted.
+        """
+        return self._follow(self._router, feeds.Stream(self.id, role, type, children))
 
     def logs(self, *, follow: bool = False) -> Items[LogLine]:
         """Yields the session's log; with `follow`, until the session has finished."""

@@ -47,10 +47,10 @@ class Stream(Feed[StreamEvent]):
 
     method = "Stream"
 
-    def __init__(self, id: str, role: str | None, annotation: Any) -> None:
-        self.request = pb.AppStreamRequest(id=id, role=role)
+    def __init__(self, id: str, role: str | None, annotation: Any, children: bool = False) -> None:
+        self.request = pb.AppStreamRequest(id=id, role=role, children=children)
         self._annotation = annotation
-        self._lengths: dict[tuple[str, str], int] = {}
+        self._lengths: dict[tuple[str, str, str], int] = {}
 
     def read(self, reply: pb.AppStreamEvent) -> Iterator[StreamEvent]:
         """Yields the event.
@@ -58,13 +58,14 @@ class Stream(Feed[StreamEvent]):
         A value that replaces earlier ones, as after a change of leader, follows their retraction.
         """
         self.request.after = reply.cursor
-        scope = (reply.role, reply.scope)
+        scope = (reply.session, reply.role, reply.scope)
+        place = (reply.role, reply.scope, reply.index, reply.session or None)
         if reply.index < self._lengths.get(scope, 0):
             self._lengths[scope] = reply.index
-            yield StreamEvent(None, True, *scope, reply.index)
+            yield StreamEvent(None, True, *place)
         if not reply.retracted:
             self._lengths[scope] = reply.index + 1
-            yield StreamEvent(messages.value(reply.payload, self._annotation), False, *scope, reply.index)
+            yield StreamEvent(messages.value(reply.payload, self._annotation), False, *place)
 
 
 class Logs(Feed[LogLine]):

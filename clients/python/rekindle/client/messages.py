@@ -289,6 +289,8 @@ def session_info(session: pb.AppSession) -> SessionInfo:
         labels=dict(session.labels),
         key=session.key or None,
         priority=session.priority,
+        parent=session.parent or None,
+        paused_descendant=session.paused_descendant or None,
         agent=session.agent or None,
         input=_displayed(session.input),
         result=_displayed(session.result),

@@ -105,6 +105,10 @@ class SessionInfo:
     """The length of `orphaned_steps`, which `list` reports too."""
     stranded: bool = False
     """Its version has no workers, and it cannot move to the latest revision. `reason` has the cause."""
+    parent: str | None = None
+    """The session that has started it as a child. `list` reports this and the next field too."""
+    paused_descendant: str | None = None
+    """The oldest of its descendants that has a pause of its own."""
 
     @property
     def state(self) -> Status:
@@ -127,6 +131,8 @@ class StreamEvent:
     scope: str
     """The step attempt that emitted the value; empty outside steps."""
     index: int
+    session: str | None = None
+    """With `children=True`: the session to which the role belongs."""
 
 
 @dataclass(frozen=True)

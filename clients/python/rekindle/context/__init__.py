@@ -61,6 +61,14 @@ class Context(Families, Messages, Children, Steps, Clock, Outputs, Checkpoints, 
         return self._run.priority
 
     @property
+    def labels(self) -> dict[str, str]:
+        """A copy of the labels with which the session started, without the cluster's own, such as `parent`.
+
+        `ctx.label` does not change them, so replays, forks and trials read the same. Steps call `rekindle.labels()`.
+        """
+        return self._run.labels
+
+    @property
     def loaded(self) -> Any:
         """What the role's `app.on_load` function returned in this process."""
         return self._run.loaded

@@ -51,6 +51,8 @@ class Children(Steps):
         timeout: Duration | None = None,
         sizes: Mapping[str, int] | None = None,
         priority: int = children.UNNAMED_PRIORITY,
+        labels: Mapping[str, object] | None = None,
+        fair_key: object = None,
     ) -> Any:
         """Runs a workflow or a deployed app, once however often this role restarts, and returns its result.
 
@@ -67,6 +69,11 @@ class Children(Steps):
             sizes: The sizes of the child's families, instead of their `count`.
             priority: Among waiting sessions, a higher one comes first. Default: 0, or with the app's `inherit_priority`
                 that of this session.
+            labels: The child has this session's present labels, except the cluster's own. These add to them or replace
+                their values.
+            fair_key: The key under which the child takes turns for a limit. Default: that of this session, which for a
+                root is its `key`, or without one the child's own `key`. Where `max_concurrent_per_key` applies to the
+                child, its `key` decides its admission.
 
         Raises:
             SessionError: The child could not start, failed, timed out, or was cancelled or terminated.
@@ -75,7 +82,9 @@ class Children(Steps):
         name, type = _target("call", app, type)
         run.note_effect(name)
         self._steps.abandoned.interrupt()
-        child = children.request(run, name, input, key, timeout, sizes, priority, started=False, finished=True)
+        child = children.request(
+            run, name, input, key, timeout, sizes, priority, labels, fair_key, started=False, finished=True
+        )
         assert child.end is not None
         try:
             result = children.decode(run, await child.end, type)
@@ -112,6 +121,8 @@ class Children(Steps):
         timeout: Duration | None = None,
         sizes: Mapping[str, int] | None = None,
         priority: int = children.UNNAMED_PRIORITY,
+        labels: Mapping[str, object] | None = None,
+        fair_key: object = None,
         detach: bool = False,
     ) -> children.Child:
         """Like `call`, but returns once the child has started. The role saves no checkpoint until it has finished.
@@ -122,7 +133,9 @@ class Children(Steps):
         name, type = _target("start", app, type)
         run.note_effect(name)
         self._steps.abandoned.interrupt()
-        child = children.request(run, name, input, key, timeout, sizes, priority, started=True, finished=not detach)
+        child = children.request(
+            run, name, input, key, timeout, sizes, priority, labels, fair_key, started=True, finished=not detach
+        )
         return await children.start(self, child, type, self._steps.attempts.grace_ms)
 
 

@@ -85,6 +85,7 @@ class Plan:
     """Hints name flags instead of keyword arguments."""
     mocks: Mocks
     state: Any
+    labels: dict[str, str] = field(default_factory=dict)
     cancels: bool = False
     """Each further run is cancelled at another point."""
     check: Check | None = None

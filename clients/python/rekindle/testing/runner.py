@@ -19,6 +19,7 @@ from ..codecs.references import local_objects
 from ..durations import Duration, milliseconds
 from ..errors import UsageError
 from ..message import Message, family_of
+from ..session_labels import check_labels
 from ..signatures import Input, MapFunction, Result, WithInput, WithoutInput
 from ..workflows import Workflow
 from .children import STAND_IN
@@ -51,6 +52,7 @@ class RunOptions(TypedDict, total=False):
     strict: bool
     max_crashes: int
     id: str
+    labels: Mapping[str, object] | None
     sizes: Mapping[str, int] | None
     apps: Iterable[App | Workflow]
     kill: Kill
@@ -127,6 +129,7 @@ def run(
     strict: bool = False,
     max_crashes: int = _MAX_CRASHES,
     id: str = "test",
+    labels: Mapping[str, object] | None = None,
     sizes: Mapping[str, int] | None = None,
     apps: Iterable[App | Workflow] = (),
     kill: Kill = None,
@@ -170,6 +173,7 @@ def run(
         strict: Also interrupt the steps that have neither `idempotent=True` nor `unknown=`.
         max_crashes: The most points of crashes or cancellations per role or family; a longer run is sampled evenly.
         id: The session's id.
+        labels: The labels with which the session starts.
         sizes: The number of members of role families, instead of their `count`.
         apps: The apps of child sessions. Their roles are crashed too.
         kill: `(role, n)` kills the role's worker after its n-th event, which counts as a failure. With a list of roles,
@@ -224,6 +228,7 @@ def simulate(
     strict: bool = False,
     max_crashes: int = _MAX_CRASHES,
     id: str = "test",
+    labels: Mapping[str, object] | None = None,
     sizes: Mapping[str, int] | None = None,
     apps: Iterable[App | Workflow] = (),
     kill: Kill = None,
@@ -258,6 +263,7 @@ def prepare(
     cancel_after: Duration | None = None,
     strict: bool = False,
     id: str = "test",
+    labels: Mapping[str, object] | None = None,
     sizes: Mapping[str, int] | None = None,
     apps: Iterable[App | Workflow] = (),
     steps: Replacements = None,
@@ -296,6 +302,7 @@ def prepare(
         mocks=mocks,
         state=state,
         sizes=_sizes(sizes or {}),
+        labels=check_labels(labels),
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
         signals=_signals(signals, app, services),
         cancel_after_ms=None if cancel_after is None else milliseconds(cancel_after, "cancel_after"),

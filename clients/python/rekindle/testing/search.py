@@ -126,6 +126,7 @@ def _begin(cluster: Cluster, plan: Plan, **crashes: object) -> None:
         seed=plan.seed,
         start_ms=plan.start_ms,
         sizes=plan.sizes,
+        labels=plan.labels,
         cancel_after_ms=plan.cancel_after_ms,
         cancel=plan.cancels,
         outcomes=plan.cancels or plan.check is not None or bool(plan.cast),

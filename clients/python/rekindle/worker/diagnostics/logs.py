@@ -76,6 +76,7 @@ def observe() -> None:
         vars(record).update(
             rekindle_session=run.start["session"],
             rekindle_role=run.start["role"],
+            rekindle_labels=dict(run.start["ledger"].get("labels", ())),
             rekindle_step=attempt.call.name if attempt else None,
             rekindle_attempt=attempt.true_number if attempt else None,
         )

@@ -23,6 +23,7 @@ class DirectCall(NamedTuple):
     key: str
     attempt: int = 1
     may_repeat: bool = False
+    labels: tuple[tuple[str, str], ...] = ()
 
 
 direct_call: ContextVar[DirectCall | None] = ContextVar("rekindle_direct_call", default=None)
