@@ -86,6 +86,7 @@ class Writer:
         self.substitute = substitute
         self.set_order = set_order
         self.is_for_digest = False
+        self.has_tables = False
         self.has_registered_codec = False
         self.has_zones = False
         self.is_in_codec = False
@@ -97,6 +98,18 @@ class Writer:
         """Returns the placeholder for a value."""
         self.tags += 1
         return {TAG: [kind, *fields]}
+
+    def call(self, function: str, *arguments: Any) -> dict[str, Any]:
+        """Stands for the result of the function with this name. Only the exact encoding has calls."""
+        return self.tag("call", function, arguments)
+
+    def each(self, function: str, *columns: Any) -> dict[str, Any]:
+        """Stands for `list(map(function, *columns))`."""
+        return self.call("builtins:list", self.call("builtins:map", self.tag("name", function), *columns))
+
+    def repeat(self, value: Any) -> dict[str, Any]:
+        """Stands for an endless column of one value."""
+        return self.call("itertools:repeat", value)
 
     def buffer(self, kind: str, data: Part, *fields: Any) -> dict[str, Any]:
         """Appends `data` without copying it."""

@@ -1,18 +1,24 @@
 """The exact encoding: a value comes back equal and of the same type, or is refused when it is encoded.
 
 Decoding imports the classes that a value names, so it is only used for values that the same role encoded.
+
+A *table* stores a long list by columns, so that it names each class once and its loops run in C. It consists of calls such as
+`list(map(_object, repeat(name), rows, ...))`, which earlier releases decode too, so `_object` and `_state` cannot move.
 """
 
 from __future__ import annotations
 
 import collections
+import contextlib
 import dataclasses
 import types
 from collections.abc import Callable, Collection, Iterable
 from datetime import date, datetime, time, timedelta, timezone
 from enum import Enum
-from functools import lru_cache, partial
+from functools import lru_cache, partial, reduce
+from itertools import compress, repeat
 from math import isfinite
+from operator import countOf, iadd, is_, itemgetter
 from typing import Any
 
 from ..errors import PayloadError, summary
@@ -27,6 +33,10 @@ EXACT = "application/vnd.rekindle.exact"
 
 _IMMUTABLE_TYPE, _HEAP_TYPE = 1 << 8, 1 << 9
 _TEXT = frozenset({str})
+_MIN_ROWS = 32
+_MIN_BUFFERED_TEXTS = 4096
+_MAX_FLATTENED_ITEMS = 1 << 16
+"""Bounds the memory that a value which contains itself takes before it is refused."""
 
 Encoder = Callable[[Any, Writer], Any]
 
@@ -42,12 +52,13 @@ def encode(
     notes: bool = True,
     member_names: bool = True,
     is_for_digest: bool = False,
+    tables: bool = False,
 ) -> Encoded:
     """Encodes a value with its types. With `set_order`, its sets also keep their order.
 
     A digest that is stored needs `notes=False`, to equal that of earlier releases. With `member_names=False`, the result
     is that of release 0.5, which had notes, but only the values of enums. With `is_for_digest`, a value is refused if its
-    codec gives it another encoding each time.
+    codec gives it another encoding each time. `tables` is faster, but excludes `set_order`.
 
     Raises:
         PayloadError: It would not come back equal and of the same type.
@@ -60,8 +71,11 @@ def encode(
         writer = Writer(set_order, substitute, notes)
         writer.names_members &= member_names
         writer.is_for_digest = is_for_digest
+        writer.has_tables = tables
         return writer.finish(EXACT, envelope.dump(_walk(value, writer)))
     except RecursionError:
+        if tables:
+            return encode(value, set_order, substitute, notes, member_names, is_for_digest)
         raise PayloadError("cannot encode a value that contains itself or is nested too deeply") from None
     except PayloadError:
         raise
@@ -105,9 +119,13 @@ def _walk(value: Any, writer: Writer) -> Any:
     if cls is int or cls is float:
         return writer.number(value)
     if cls is list:
-        return [_walk(item, writer) for item in value]
+        table = _table(value.copy(), writer) if writer.has_tables and len(value) >= _MIN_ROWS else None
+        return table or [_walk(item, writer) for item in value]
     if cls is dict:
         if TAG not in value and _TEXT.issuperset(map(type, value)):
+            # `snapshots` reads the keywords and the variables of a saved call from its document.
+            if writer.has_tables and len(value) >= _MIN_ROWS and writer.substitute is None:
+                return writer.call("builtins:dict", writer.call("builtins:zip", list(value), _walk(list(value.values()), writer)))
             return {key: _walk(item, writer) for key, item in value.items()}
         return writer.tag("dict", [[_walk(key, writer), _walk(item, writer)] for key, item in value.items()])
     try:
@@ -116,6 +134,72 @@ def _walk(value: Any, writer: Writer) -> Any:
         if writer.substitute is None or (call := writer.substitute(value)) is None:
             raise
     return call if isinstance(call, str) else _walk(Rebuilt(call), writer)
+
+
+def _table(values: list[Any], writer: Writer) -> Any:
+    """None if the values have to be encoded one by one. The result does not depend on which of them are the same object."""
+    cls = type(values[0])
+    if countOf(map(type, values), cls) < len(values):
+        if is_json(values):
+            return values
+        classes, order = _distinct(list(map(type, values)))
+        groups = (list(compress(values, map(is_, map(type, values), repeat(it)))) for it in classes)
+        iterators = writer.each("builtins:iter", [_walk(group, writer) for group in groups])
+        return writer.each("builtins:next", writer.each("operator:getitem", writer.repeat(iterators), order))
+    if cls is str and len(values) >= _MIN_BUFFERED_TEXTS and (text := "\0".join(values)).count("\0") < len(values):
+        with contextlib.suppress(UnicodeEncodeError):
+            return writer.call("builtins:str.split", writer.call("builtins:str", writer.buffer("bytes", text.encode()), "utf-8"), "\0")
+    if cls is dict and (rows := _rows(values, list(values[0]), writer)):
+        return rows
+    if cls is str or is_json(values):
+        return values
+    if (cls is list or cls is tuple) and sum(lengths := list(map(len, values))) <= _MAX_FLATTENED_ITEMS:
+        items = writer.call("builtins:iter", _walk(reduce(iadd, values, []), writer))
+        return writer.each(name_of(cls), writer.each("itertools:islice", writer.repeat(items), lengths))
+    if cls is set and _TEXT.issuperset(map(type, reduce(iadd, values, []))):
+        members, order = _distinct(list(map(frozenset, values)))
+        return writer.each("builtins:set", writer.each("operator:getitem", writer.repeat(list(map(sorted, members))), order))
+    try:
+        return _table_of_objects(cls, values, writer) if cls not in (int, float, list, dict) else None
+    except PayloadError:
+        if writer.substitute is None:
+            raise
+        return None
+
+
+def _table_of_objects(cls: Any, values: list[Any], writer: Writer) -> Any:
+    encoder = _encoder(cls)
+    if encoder is _member:
+        members = [_member(it, writer) for it in dict(zip(map(id, values), values)).values()]
+        return writer.each("operator:getitem", writer.repeat(members), _distinct(list(map(id, values)))[1])
+    if encoder is _dataclass:
+        keys = list(state.recorded(values[0]))
+        rows = _rows(list(map(vars if state.reader(cls) is state.instance_dict else state.recorded, values)), keys, writer)
+        unset = absent(cls, keys) + undeclared(cls, keys)
+        return rows and writer.each(name_of(_object), writer.repeat(name_of(cls)), rows, writer.repeat(unset))
+    if encoder is _model and cls.__getstate__.__module__ == "pydantic.main":
+        states = list(map(cls.__getstate__, values))
+        if len(keys_of_all := {tuple(it["__dict__"]) for it in states}) == 1:
+            description = writer.repeat(_walk(generics.describe(cls), writer))
+            return writer.each(name_of(_state), description, _walk(states, writer), writer.repeat(absent(cls, *keys_of_all)))
+    return None
+
+
+def _rows(rows: list[dict[Any, Any]], keys: list[Any], writer: Writer) -> Any:
+    """None unless all of them have these strings as their keys, in this order."""
+    found: list[Any] = reduce(iadd, rows, [])
+    if not keys or len(found) != len(keys) * len(rows) or countOf(map(type, found), str) < len(found) or found != keys * len(rows):
+        return None
+    items: list[Any] = reduce(iadd, map(dict.values, rows), [])
+    columns = [_walk(items[at :: len(keys)], writer) for at in range(len(keys))]
+    pairs = writer.call("builtins:map", writer.tag("name", "builtins:zip"), writer.repeat(keys), writer.call("builtins:zip", *columns))
+    return writer.each("builtins:dict", pairs)
+
+
+def _distinct(values: list[Any]) -> tuple[list[Any], list[int]]:
+    """Also returns the position of each value among them."""
+    positions = {value: at for at, value in enumerate(dict.fromkeys(values))}
+    return list(positions), list(map(positions.__getitem__, values))
 
 
 def _noted(tag: dict[str, Any], writer: Writer, **notes: Any) -> Any:
@@ -131,7 +215,11 @@ def _call(arguments: Callable[[Any], Iterable[Any]]) -> Encoder:
 
 
 def _tagged(kind: str, fields: Callable[[Any], Iterable[Any]]) -> Encoder:
-    return lambda value, writer: writer.tag(kind, *_walk(list(fields(value)), writer))
+    return lambda value, writer: writer.tag(kind, *[_walk(field, writer) for field in fields(value)])
+
+
+def _partial(value: partial[Any], writer: Writer) -> Any:
+    return writer.tag("partial", _walk(value.func, writer), [_walk(it, writer) for it in value.args], _walk(value.keywords, writer))
 
 
 def _member(value: Enum, writer: Writer) -> Any:
@@ -303,7 +391,7 @@ _ENCODERS: dict[type, Encoder] = {
     types.SimpleNamespace: _tagged("object", lambda value: (name_of(type(value)), vars(value))),
     types.FunctionType: _reference,
     types.MethodType: _method,
-    partial: _tagged("partial", lambda value: (value.func, list(value.args), value.keywords)),
+    partial: _partial,
     Rebuilt: _tagged("rebuilt", lambda value: [value.call]),
 }
 
@@ -352,7 +440,9 @@ def _encoder(cls: type) -> Encoder:
 custom.on_register.append(_encoder.cache_clear)
 
 
-def _build_call(name: str, arguments: Iterable[Any]) -> Any:
+def _build_call(name: str, arguments: Any) -> Any:
+    if name == "builtins:map" and (build := {_object: _objects, _state: _states}.get(arguments[0])):
+        return build(next(arguments[1]), arguments[2], next(arguments[3]))
     if name in paths.FOREIGN_NAMES:
         return paths.restore(*arguments)
     value = resolve(name)(*arguments)
@@ -377,6 +467,27 @@ def _state(description: Any, state: Any, unset: Collection[str] | None = None) -
     value = cls.__new__(cls)
     value.__setstate__(complete_model(cls, state, unset))
     return value
+
+
+def _objects(name: str, rows: list[dict[str, Any]], unset: Collection[str]) -> list[Any]:
+    """Like `_object`, for rows with the same keys."""
+    cls = resolve(name)
+    if absent(cls, rows[0]) or not (cls.__dictoffset__ or all(hasattr(cls, key) for key in rows[0])):
+        return [_object(name, row, unset) for row in rows]
+    values = list(map(cls.__new__, repeat(cls, len(rows))))
+    for key in rows[0]:
+        collections.deque(map(object.__setattr__, values, repeat(key), map(itemgetter(key), rows)), 0)
+    return values
+
+
+def _states(description: Any, states: list[Any], unset: Collection[str]) -> list[Any]:
+    """Like `_state`, for models with the same attributes."""
+    cls = generics.build(description)
+    if cls.__private_attributes__ or absent(cls, states[0]["__dict__"]):
+        states = [complete_model(cls, it, unset) for it in states]
+    values = list(map(cls.__new__, repeat(cls, len(states))))
+    collections.deque(map(cls.__setstate__, values, states), 0)
+    return values
 
 
 def _validate(name: str, document: Any) -> Any:

@@ -25,7 +25,7 @@ from .envelope import Body
 _PARAMETER = ";zones="
 _CONTENT_TYPE_BYTES = 256
 _TIME = re.compile(r"((?:\d{4}-\d\d-\d\d[T ])?\d\d:\d\d[\d:.+Z-]*)(?:\[!?([A-Za-z][\w/+-]*)\])?")
-_INLINE = re.compile(rb'[\dZ]\[!?[A-Za-z][\w/+\\-]*\]"')
+_INLINE = re.compile(rb'\[(?<=[\dZ]\[)!?[A-Za-z][\w/+\\-]*\]"')
 _UNNAMED = "?"
 """A zone whose offset varies, and that has no IANA name."""
 _UNNAMED_PROBLEM = "the zone of the time {} has no name, so its rules would be lost: use `zoneinfo.ZoneInfo`, or convert the time to UTC"

@@ -22,8 +22,11 @@ def _encode_column(column: Any) -> list[Any]:
         return ["categories", array.codes, dtype.categories, dtype.ordered]
     if isinstance(dtype, pandas.DatetimeTZDtype):
         return ["moments", array.tz_convert(None).to_numpy(), _zone(dtype.tz)]
-    values = array.to_numpy(dtype=object, copy=True)
-    values[numpy.asarray(array.isna())] = None
+    values = numpy.asarray(array) if isinstance(dtype, pandas.StringDtype) else None
+    # Looking for missing texts is much slower than ruling them out.
+    if values is None or pandas.api.types.infer_dtype(values, skipna=False) != "string":
+        values = array.to_numpy(dtype=object, copy=True)
+        values[numpy.asarray(array.isna())] = None
     if isinstance(dtype, pandas.StringDtype):
         return ["text", values.tolist(), dtype.storage, dtype.na_value is pandas.NA]
     return ["extension", values.tolist(), pandas_plain.dtype_name(dtype)]

@@ -68,7 +68,7 @@ def pack(run: RoleRun, function: object, *rest: object) -> Packed:
         has_residents = True
         return partial(find, path, type(value).__qualname__)
 
-    content_type, body = codecs.join(exact.encode((function, *rest), substitute=substitute))
+    content_type, body = codecs.join(exact.encode((function, *rest), substitute=substitute, tables=True))
     return Packed(content_type, body, has_residents)
 
 
@@ -99,7 +99,7 @@ def pack_storable(function: object, arguments: tuple[Any, ...], keywords: dict[s
 def fits(value: object, limit_bytes: int, substitute: Substitute | None = None) -> bool:
     """Whether a value can be encoded within a size."""
     try:
-        return codecs.size(exact.encode(value, substitute=substitute)) <= limit_bytes
+        return codecs.size(exact.encode(value, substitute=substitute, tables=True)) <= limit_bytes
     except PayloadError:
         return False
 

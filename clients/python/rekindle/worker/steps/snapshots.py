@@ -42,7 +42,7 @@ from .packing import OMITTED, Packed, undecorated
 _PROCESS = int.from_bytes(os.urandom(4), "big")
 _TRAILER = b"\n\0step "
 _OMITTED_TEXT = json.dumps(OMITTED)
-_CLASS_NAME = re.compile(r'(\{"\$rk": \["\w+", )"[\w.]+:[^"]+"')
+_CLASS_NAME = re.compile(r'(\{"\$rk": \["\w+", (?:"itertools:repeat", \[)?)"[\w.]+:[^"]+"')
 
 
 def trailer(run: RoleRun, step: object, count: int, declared: Reading | None) -> bytes:
@@ -217,8 +217,9 @@ def is_result(value: object, result: tuple[str, bytes]) -> bool:
 
 
 def _encodings(value: Any) -> Iterator[tuple[str, bytes]]:
-    """As this release records it, and as 0.5 did. None if it cannot be encoded."""
+    """As this release records it, and as 0.8 and 0.5 did. None if it cannot be encoded."""
     with contextlib.suppress(PayloadError):
+        yield codecs.join(exact.encode(value, tables=True))
         yield codecs.join(exact.encode(value))
         yield codecs.join(exact.encode(value, member_names=False))
 

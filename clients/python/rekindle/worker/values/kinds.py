@@ -8,7 +8,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
-from functools import lru_cache, partial
+from functools import lru_cache, partial, reduce
 from itertools import chain
 from types import BuiltinMethodType, CellType, FunctionType, MethodType, SimpleNamespace
 from typing import Any, NamedTuple
@@ -64,7 +64,7 @@ def digest(items: list[Any]) -> int:
 def encodes(value: Any) -> bool:
     """Whether a record could hold it."""
     try:
-        exact.encode(value)
+        exact.encode(value, tables=True)
     except PayloadError:
         return False
     return True
@@ -192,7 +192,15 @@ def _write_encoded(value: Any, items: list[Any]) -> None:
     codec.assign(value, *items[0])
 
 
-ENCODED = Kind(lambda value: [digest([value])], _write_encoded)
+def _read_encoded(value: Any) -> list[Any]:
+    try:
+        parts = exact.encode([value], notes=False, is_for_digest=True, tables=True)[1]
+    except PayloadError:
+        return [outline([value])]
+    return [reduce(lambda crc, part: crc32(part, crc), parts, 0)]
+
+
+ENCODED = Kind(_read_encoded, _write_encoded)
 _RELEASED = Kind(lambda value: flat(state.recorded(value)), lambda value, items: released.assign(value, mapping(items)), True)
 WHOLE = Kind(lambda value: flat(state.of(value)), lambda value, items: state.assign(value, mapping(items)), True)
 CELL = Kind(_read_cell, _write_cell)

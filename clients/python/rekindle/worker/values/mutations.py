@@ -527,6 +527,9 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
                 # Release 0.7 marked its private attributes as left out, but the change before this one has them.
                 continue
             kind, whole = finder.read(value)
+            if kind is kinds.ENCODED and kinds.outline(whole) not in (change.before, change.after):
+                # Releases up to 0.8 digested it without tables.
+                whole = [kinds.digest([value])]
             items, new_fields = _split_new_fields(whole, change) if kind.is_object else (whole, [])
             digest = kinds.digest(items)
             # An item may have been replaced by an equal one, and then changed.
