@@ -86,6 +86,13 @@ export interface ChildOptions<T> extends ParseOptions<T> {
   key?: string | number;
   /** Among waiting sessions, a higher one comes first. Default: 0, or with the app's `inheritPriority` that of this session. */
   priority?: number;
+  /** The child has this session's present labels, except the cluster's own. These add to them or replace their values. */
+  labels?: Readonly<Record<string, string>>;
+  /**
+   * The key under which the child takes turns for a limit. Default: that of this session, which for a root is its `key`, or without one
+   * the child's own `key`. Where `maxConcurrentPerKey` applies to the child, its `key` decides its admission.
+   */
+  fairKey?: string | number;
   /** The sizes of the child's families, instead of their `count`. */
   sizes?: Readonly<Record<string, number>>;
   /** Cancels the child if it has not finished in this time. */
@@ -181,6 +188,11 @@ export interface Context extends Signals {
   readonly joined: boolean;
   /** The session's priority, which `{ priority: ctx.priority }` passes on to a child. */
   readonly priority: number;
+  /**
+   * The labels with which the session started, without the cluster's own, such as `parent`. `label` does not change them, so replays,
+   * forks and trials read the same. Steps call `labels()`.
+   */
+  readonly labels: Readonly<Record<string, string>>;
   /** Increases each time the role restarts. For diagnostics only: it differs on replay. */
   readonly incarnation: number;
   /** Set if this incarnation is a restart. For diagnostics only: it differs on replay. */

@@ -3,6 +3,7 @@ import { decode, encode } from "./codecs/plain.js";
 import type { StepFunction, StepOptions } from "./context.js";
 import { PayloadError, UsageError } from "./errors.js";
 import type { Current } from "./hooks.js";
+import { type Labels, startLabels } from "./labels.js";
 import type { Parser } from "./parser.js";
 import { type Declaration, attempts, bind, bindLookup, declareStep } from "./worker/steps/declarations.js";
 import { follow } from "./worker/steps/losses.js";
@@ -95,6 +96,12 @@ export function heartbeat(progress?: unknown): void {
 export function lastHeartbeat<T = unknown>(parse?: Parser<T>): T | undefined {
   const json = scope.getStore()?.attempt?.pulse.progress;
   return json === undefined ? undefined : decode({ contentType: JSON_TYPE, body: Buffer.from(json) }, parse);
+}
+
+/** Like `ctx.labels`, for steps and for the attributes of log records. Empty outside a session. */
+export function labels(): Labels {
+  const ambient = scope.getStore();
+  return ambient === undefined ? {} : startLabels(ambient.instance.start, "labels()");
 }
 
 /** The session, role and step on whose behalf the calling code runs, or `undefined` outside a session. */

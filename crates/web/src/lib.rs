@@ -84,6 +84,7 @@ files! {
     "/apps/session.js" SCRIPT "apps/session.js";
     "/apps/signal.js" SCRIPT "apps/signal.js";
     "/apps/timeline.js" SCRIPT "apps/timeline.js";
+    "/apps/tree.js" SCRIPT "apps/tree.js";
     "/apps/bulk.js" SCRIPT "apps/bulk.js";
     "/apps/forms.js" SCRIPT "apps/forms.js";
     "/apps/models.js" SCRIPT "apps/models.js";

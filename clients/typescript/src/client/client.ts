@@ -65,7 +65,9 @@ export interface ListOptions {
   app?: App | string;
   /** Any of these. */
   status?: Status | readonly Status[];
-  /** All of these. */
+  /** Only the sessions that are not children of another. */
+  roots?: boolean;
+  /** All of these, which a child may have inherited. */
   labels?: Readonly<Record<string, string>>;
   /** The earliest start, as a time or an age. */
   since?: Date | Duration;
@@ -151,11 +153,8 @@ export class Client {
   }
 
   /** Yields the sessions that match all filters, newest first. Pages are fetched on demand. */
-  async *list({ app = "", status = [], labels, since, until, endedSince, endedUntil, orphaned }: ListOptions = {}): AsyncGenerator<
-    SessionInfo,
-    void,
-    undefined
-  > {
+  async *list(options: ListOptions = {}): AsyncGenerator<SessionInfo, void, undefined> {
+    const { app = "", status = [], labels, since, until, endedSince, endedUntil, orphaned, roots } = options;
     const limit = (time: Date | Duration | undefined): number => (time === undefined ? 0 : Math.max(1, pastMs(time)));
     const [untilMs, endedSinceMs, endedUntilMs] = [limit(until), limit(endedSince), limit(endedUntil)];
     const filters = {
@@ -167,6 +166,7 @@ export class Client {
       endedSinceMs,
       endedUntilMs,
       orphaned,
+      roots,
     };
     let pageToken = "";
     do {

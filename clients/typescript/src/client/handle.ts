@@ -18,6 +18,14 @@ export interface FollowOptions<T> {
   signal?: AbortSignal;
 }
 
+export interface StreamOptions<T> extends FollowOptions<T> {
+  /**
+   * Adds the streams of the descendants that the token covers, to which `role` and `parse` apply too. Each event then names its
+   * `session`, and the values of a child that a rollback or a repair replaces are retracted.
+   */
+  children?: boolean;
+}
+
 export interface ResultOptions<T> extends FollowOptions<T> {
   /** Default: none. 0 only looks. */
   timeout?: Duration;
@@ -189,14 +197,15 @@ export class Handle<Result = unknown> {
   /** Yields the provisional output of a role, or of all roles, and its retractions until the session has finished. */
   async *stream<T = unknown>(
     role?: string,
-    { parse, signal }: FollowOptions<T> = {},
+    { parse, signal, children }: StreamOptions<T> = {},
   ): AsyncGenerator<StreamEvent<T>, void, undefined> {
     const lengths = new Map<string, number>();
     let cursor = 0n;
-    for await (const event of this.#router.follow("Stream", () => ({ id: this.id, role, after: cursor }), signal)) {
+    for await (const event of this.#router.follow("Stream", () => ({ id: this.id, role, after: cursor, children }), signal)) {
       cursor = event.cursor;
-      const place = { role: event.role, scope: event.scope, index: Number(event.index) };
-      const key = `${place.role}\0${place.scope}`;
+      const { session } = event;
+      const place = { role: event.role, scope: event.scope, index: Number(event.index), ...(session && { session }) };
+      const key = `${session}\0${place.role}\0${place.scope}`;
       // A value that replaces earlier ones, as after a change of leader, follows their retraction.
       if (place.index < (lengths.get(key) ?? 0)) {
         lengths.set(key, place.index);

@@ -80,6 +80,8 @@ export function sessionInfo(session: Decoded<"AppSession">): SessionInfo {
     labels,
     agent: session.agent || undefined,
     key: session.key || undefined,
+    parent: session.parent || undefined,
+    pausedDescendant: session.pausedDescendant || undefined,
     priority,
     input: displayed(session.input),
     result: displayed(session.result),

@@ -70,6 +70,10 @@ export interface SessionInfo {
   readonly agent: string | undefined;
   readonly key?: string;
   readonly priority?: number;
+  /** The session that has started it as a child. */
+  readonly parent?: string;
+  /** The oldest of its descendants that has a pause of its own. */
+  readonly pausedDescendant?: string;
   /** Its version has no workers, and it cannot move to the latest revision. `reason` has the cause. */
   readonly stranded?: boolean;
   readonly input: unknown;
@@ -86,6 +90,8 @@ export type StreamEvent<T = unknown> = {
   /** The step attempt that emitted the value; empty outside steps. */
   readonly scope: string;
   readonly index: number;
+  /** With `children`: the session to which the role belongs. */
+  readonly session?: string;
 } & ({ readonly retracted: false; readonly value: T } | { readonly retracted: true; readonly value?: undefined });
 
 /** A line that a role or step wrote to the console. */

@@ -13,6 +13,7 @@ interface Flags {
   inputFile: string;
   workflow: string | null;
   signals: string[];
+  labels?: [string, string][];
   sizes: Record<string, number>;
   patchesOff?: string[] | null;
   maxCrashes: number;
@@ -39,7 +40,8 @@ export async function runTest(flags: string, load: (services: string[]) => Promi
   const input = parseJson(readFileSync(inputFile, "utf8"));
   const { play = [], choose = [], bounds } = shared;
   const playing = { services, play: parsePlayed(play), choices: parseChoices(choose), explore: Boolean(bounds), ...bounds };
-  const report = await execute(new Plan(target, input, { ...options, ...playing }, true));
+  const labels = Object.fromEntries(shared.labels ?? []);
+  const report = await execute(new Plan(target, input, { ...options, ...playing, labels }, true));
   const { result = null, crashes, inconclusive, untakenBranches, warnings, unexplored, runs } = report;
   for (const warning of new Set(warnings)) console.error(`warning: ${warning}`);
   for (const branch of untakenBranches) console.error(`not tested: no run took the branch in which ${branch}`);

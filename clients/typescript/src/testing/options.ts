@@ -79,6 +79,8 @@ export interface TestOptions {
   id?: string;
   /** By family, instead of its `count`. */
   sizes?: Readonly<Record<string, number>>;
+  /** The labels with which the session starts. */
+  labels?: Readonly<Record<string, string>>;
   /** The `patch` blocks that the session has off. Default: none, and further runs, with their own steps, cover each combination. */
   patchesOff?: readonly string[];
   /** The other apps whose sessions it starts. */

@@ -9,6 +9,7 @@ import { encode } from "../codecs/plain.js";
 import { milliseconds } from "../durations.js";
 import { UsageError } from "../errors.js";
 import { checkSizes } from "../flow.js";
+import { checkLabels } from "../labels.js";
 import { type Manifest, protocolDirectory } from "../manifest.js";
 import { standIn } from "./children.js";
 import type { Cluster } from "./cluster.js";
@@ -46,7 +47,7 @@ export class Plan {
   constructor(target: App, input: unknown, all: TestOptions, isCommand = false) {
     const { play, choices, explore, maxRuns, maxRounds, services = [], ...others } = all;
     const { crash, kill, cancel, check, replay, patchesOff, maxCrashes = 200, ...options } = others;
-    const { id = "test", steps = {}, signals = [], apps = [], sizes, cancelAfter, strict, strictMocks, state, ...rest } = options;
+    const { id = "test", steps = {}, signals = [], apps = [], sizes, labels, cancelAfter, strict, strictMocks, state, ...rest } = options;
     const [misspelt] = Object.keys(rest);
     if (misspelt !== undefined) throw new UsageError(`a test has no option \`${misspelt}\``);
     if (!(Number.isInteger(maxCrashes) && maxCrashes > 0)) throw new UsageError("`maxCrashes` must be a positive integer");
@@ -74,6 +75,7 @@ export class Plan {
       seed: randomBytes(16).toString("hex"),
       start_ms: Date.now(),
       sizes: checkSizes(sizes, UsageError),
+      labels: checkLabels(labels),
       patches_off: patchesOff,
       cancel_after_ms: cancelAfter === undefined ? null : milliseconds(cancelAfter),
       inject: kill ? death(kill) : null,

@@ -6,6 +6,7 @@ import { Problem, call } from "../calls.js";
  * @typedef {{id: string, app: string, revision: number, status: string, reason: string, started_ms: number,
  *   finished_ms: number | null, labels: Record<string, string>, agent: string | null, orphaned_step_count: number,
  *   stranded: boolean, version: string | null, outdated: boolean,
+ *   parent: string | null, has_children: boolean, paused_descendant: string | null,
  *   retrying: ?{role: string, step: string, attempts: number, error: string, since_ms: number},
  *   workflow: string | null, key: string | null, priority: number, waiting_for: string[], wakes_ms: number | null, held_by: string[]}} Summary
  * @typedef {{name: string, external: boolean, outputs: number}} Role

@@ -1,4 +1,6 @@
 // The list of sessions: filters, the sessions that need attention, and pages of the rest. The filters are part of the URL.
+//
+// By default a child is in its parent's tree. It has a row of its own only if a filter asks for it, and not by an inherited label.
 
 import { may } from "../calls.js";
 import { html } from "../elements.js";
@@ -7,11 +9,12 @@ import { find, get, listApps } from "./api.js";
 import { Selection } from "./bulk.js";
 import { DAY_MS, age, appSessionUrl, breakable, button, field, labelLinks, note, options, searchUrl, startUrl, valueOf, versionName, workflowName } from "./parts.js";
 import { explanation, statusBadge } from "./status.js";
+import { OpenTrees, branch, omission } from "./tree.js";
 
 /**
  * @typedef {import("./api.js").Summary} Summary
  * @typedef {import("./api.js").Act} Act
- * @typedef {{search: string, app: string, version: string, status: string, label: string, since: string, from: string, until: string, ended_since: string, ended_until: string}} Filter
+ * @typedef {{search: string, app: string, version: string, status: string, label: string, children: string, since: string, from: string, until: string, ended_since: string, ended_until: string}} Filter
  * @typedef {{sessions: Summary[], next_page_token: string | null}} AppPage
  * @typedef {{status: string, started: number, cells: import("../elements.js").Child[]}} Row
  */
@@ -47,11 +50,12 @@ export class Search {
   /** @type {Awaited<ReturnType<typeof load>> | undefined} */
   #found;
   #selection = new Selection();
+  #trees = new OpenTrees();
 
   /** @param {URLSearchParams} query */
   constructor(query) {
     const value = (/** @type {string} */ name) => query.get(name) ?? "";
-    this.#filter = { search: value("search"), app: value("app"), version: value("version"), status: value("status"), label: value("label"), since: value("since"), from: value("from"), until: value("until"), ended_since: value("ended_since"), ended_until: value("ended_until") };
+    this.#filter = { search: value("search"), app: value("app"), version: value("version"), status: value("status"), label: value("label"), children: value("children"), since: value("since"), from: value("from"), until: value("until"), ended_since: value("ended_since"), ended_until: value("ended_until") };
   }
 
   async look() {
@@ -60,6 +64,7 @@ export class Search {
     while (version !== this.#version) {
       version = this.#version;
       this.#found = await load(this.#filter, this.#tokens.at(-1) ?? "");
+      await this.#trees.load(this.#found.page.sessions);
     }
     this.seen = new Date();
   }
@@ -90,7 +95,7 @@ export class Search {
           html("a", { href: searchUrl({ status: ORPHANED }) }, "All with orphaned steps"),
         )),
       hasApps &&
-        section("of-apps", "Sessions, newest first", page.sessions.map((it) => appRow(it, this.#selection.checkbox(it, act))), pager(
+        section("of-apps", "Sessions, newest first", page.sessions.flatMap((it) => this.#family(it, act, change)), pager(
           `Page ${this.#tokens.length}`,
           this.#tokens.length > 1 && change(() => this.#tokens.pop()),
           next !== null && change(() => this.#tokens.at(-1) !== next && this.#tokens.push(next)),
@@ -105,11 +110,25 @@ export class Search {
     return false;
   }
 
+  /**
+   * The row of a session, and those of its descendants if its tree is open.
+   * @param {Summary} session
+   * @param {Act} act
+   * @param {(action: () => unknown) => () => unknown} change
+   * @returns {Row[]}
+   */
+  #family(session, act, change) {
+    const tree = this.#trees.of(session);
+    const name = [this.#selection.checkbox(session, act), sessionLink(session), this.#trees.toggle(session, change), tree && omission(tree)];
+    const descendants = tree?.descendants ?? [];
+    return [appRow(session, name), ...descendants.map((it) => appRow({ ...it, labels: differingLabels(it, session) }, branch(it)))];
+  }
+
   /** @param {number} limit */
   async #unfinished(limit) {
     const statuses = UNFINISHED.filter((status) => !this.#filter.status || this.#filter.status.split(",").includes(status));
     if (CONDITIONS.includes(this.#filter.status)) statuses.push(this.#filter.status);
-    return statuses.length === 0 ? [] : (await listSessions(this.#filter, statuses.join(","), limit)).sessions.filter((it) => it.finished_ms === null).map(({ id }) => id);
+    return statuses.length === 0 ? [] : (await listSessions(this.#filter, ownLabels(this.#filter), statuses.join(","), limit)).sessions.filter((it) => it.finished_ms === null).map(({ id }) => id);
   }
 
   /**
@@ -142,6 +161,7 @@ export class Search {
       field("Status", select("status", [["", "all"], [NEEDS_ATTENTION, "needs attention"], ...CONDITIONS.map((name) => [name]), ...statuses])),
       field("Version", input("version", "2, or role=7")),
       field("Labels", input("label", "name=value, …")),
+      field("Children", select("children", [["", "in trees"], ["rows", "also as rows"]])),
       field("Started", select("since", PERIODS)),
       field("Started from", time("from")),
       field("Started before", time("until")),
@@ -162,12 +182,30 @@ function criteria(filter) {
   return { search: filter.search.trim(), app: filter.app, version: filter.version.trim(), ...times, label };
 }
 
+/** @param {Filter} filter */
+const ownLabels = ({ children }) => ({ own_labels: children ? "" : "true" });
+
+/**
+ * A page of the main list. Without any root, it has the children whose parents are deleted or beyond the token's reach.
+ * @param {Filter} filter
+ * @param {string} token
+ */
+async function listPage(filter, token) {
+  const { search, app, version, label } = criteria(filter);
+  if (![filter.children, filter.status, search, app, version, ...label].some(Boolean)) {
+    const roots = await listSessions(filter, { roots: "true" }, "", PAGE, token);
+    if (roots.sessions.length > 0) return roots;
+  }
+  return listSessions(filter, ownLabels(filter), filter.status, PAGE, token);
+}
+
 /**
  * @param {Filter} filter
+ * @param {import("./api.js").Query} children The parameters that leave out children.
  * @param {string} status
  * @param {number} limit
  */
-async function listSessions(filter, status, limit, page_token = "") {
+async function listSessions(filter, children, status, limit, page_token = "") {
   /** @type {AppPage} */
   const page = { sessions: [], next_page_token: page_token };
   /** @type {Record<string, string>} */
@@ -176,7 +214,7 @@ async function listSessions(filter, status, limit, page_token = "") {
   while (page.next_page_token !== null && page.sessions.length < limit) {
     const position = { limit: Math.min(API_PAGE, limit - page.sessions.length), page_token: page.next_page_token };
     /** @type {AppPage} */
-    const more = await get(["v1", "sessions"], { ...criteria(filter), ...state, ...position });
+    const more = await get(["v1", "sessions"], { ...criteria(filter), ...children, ...state, ...position });
     page.sessions.push(...more.sessions);
     page.next_page_token = more.next_page_token;
   }
@@ -189,7 +227,7 @@ async function listSessions(filter, status, limit, page_token = "") {
  */
 async function load(filter, token) {
   const { search } = criteria(filter);
-  const ofApps = listSessions.bind(null, filter);
+  const ofApps = listSessions.bind(null, filter, {});
   const attention = async () => {
     if (filter.status || search || token) return { rows: [], hasMore: false };
     const [paused, failed, stranded, orphaned, retrying] = await Promise.all([
@@ -212,20 +250,31 @@ async function load(filter, token) {
     const app = search && (await find(search)).app;
     return app ? [appRow(app)] : [];
   };
-  const all = await Promise.all([ofApps(filter.status, PAGE, token), exact(), attention(), listApps()]);
+  const all = await Promise.all([listPage(filter, token), exact(), attention(), listApps()]);
   return { page: all[0], exact: all[1], attention: all[2], apps: all[3] };
 }
 
+/** @param {Summary} session */
+const sessionLink = ({ id }) => html("a", { href: appSessionUrl(id) }, breakable(id));
+
+/**
+ * The labels of a descendant that its place in the tree does not already tell.
+ * @param {Summary} descendant
+ * @param {Summary} root
+ */
+const differingLabels = ({ labels, parent }, root) =>
+  Object.fromEntries(Object.entries(labels).filter(([name, value]) => value !== (name === "parent" ? parent : root.labels[name])));
+
 /**
  * @param {Summary} session
- * @param {HTMLElement} [checkbox]
+ * @param {import("../elements.js").Child} name
  * @returns {Row}
  */
-function appRow(session, checkbox) {
-  const { id, status, started_ms, finished_ms, labels, orphaned_step_count, held_by, stranded } = session;
+function appRow(session, name = sessionLink(session)) {
+  const { status, started_ms, finished_ms, labels, orphaned_step_count, held_by, stranded } = session;
   const orphans = orphaned_step_count > 0 && html("div", { class: "failure" }, `orphaned steps: ${orphaned_step_count}`);
   const cells = [
-    [checkbox, html("a", { href: appSessionUrl(id) }, breakable(id))],
+    name,
     [statusBadge(session), stranded && html("div", {}, html("a", { class: "failure", href: searchUrl({ status: STRANDED }) }, STRANDED))],
     [breakable(workflowName(session)), " ", html("small", {}, versionName(session, "rev.").replace(" ", "\u00a0"))],
     age(started_ms),

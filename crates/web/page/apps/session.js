@@ -10,11 +10,12 @@ import { protocolGraphs } from "./graph.js";
 import { modelCalls } from "./models.js";
 import { Notice } from "./notice.js";
 import { orphans } from "./orphans.js";
-import { DAY_MS, age, button, clock, date, labelLinks, note, payload, searchUrl, versionName, workflowName } from "./parts.js";
+import { DAY_MS, age, appSessionUrl, button, clock, date, labelLinks, note, payload, searchUrl, versionName, workflowName } from "./parts.js";
 import { fates, resume } from "./rollbacks.js";
 import { signals } from "./signal.js";
 import { diagnosis, explanation, retryDiagnosis, statusBadge } from "./status.js";
 import { TimelineTable } from "./timeline.js";
+import { readTree, treeTable } from "./tree.js";
 
 /**
  * @typedef {import("./api.js").Session} Session
@@ -38,6 +39,8 @@ export class AppSession {
   #values;
   /** @type {import("./api.js").Timeline} */
   #timeline = { entries: [], omitted: 0, graphs: [] };
+  /** @type {import("./tree.js").Tree | undefined} */
+  #tree;
   #table = new TimelineTable();
   #outputs = new Outputs();
   #log = new Log();
@@ -65,7 +68,9 @@ export class AppSession {
     if (session.roles.some(({ external }) => external)) this.#schemas ??= await readSchemas(session.app);
     /** @type {Promise<import("./api.js").Timeline>} */
     const loading = get(["v1", "sessions", this.title, "timeline"]);
-    const [timeline] = await Promise.all([loading, this.#outputs.load(session), this.#log.load(session)]);
+    const descendants = session.has_children ? readTree(this.title) : undefined;
+    const [timeline, tree] = await Promise.all([loading, descendants, this.#outputs.load(session), this.#log.load(session)]);
+    this.#tree = tree;
     [this.#session, this.#timeline] = [session, timeline];
     this.seen = new Date();
     this.pace = session.finished_ms === null ? 700 : 10_000;
@@ -106,6 +111,7 @@ export class AppSession {
       html("div", {}, why, labelLinks(session.labels)),
       html("div", {}, orphans(session, perform)),
       html("div", {}, signals(session, perform, this.#schemas?.types ?? {})),
+      html("div", {}, section("Children", this.#tree && treeTable(this.#tree))),
       html("div", {}, history),
       html("div", { class: "halves" }, section("Input", input), section("Published", published.length > 0 && published), section("Result", result)),
       html("div", {}, modelCalls(this.#timeline)),
@@ -131,7 +137,7 @@ export class AppSession {
 
 /** @param {Session} session */
 function about(session) {
-  const { started_ms, finished_ms, agent, key, priority, patches_off } = session;
+  const { started_ms, finished_ms, agent, parent, key, priority, patches_off } = session;
   return html(
     "p",
     { class: "about" },
@@ -141,6 +147,7 @@ function about(session) {
     Date.now() - started_ms >= DAY_MS && ` (${date(started_ms)} UTC)`,
     finished_ms !== null && `, took ${lasting(finished_ms - started_ms)}`,
     agent !== null && `, on ${agent}`,
+    parent !== null && [", child of ", html("a", { href: appSessionUrl(parent) }, parent)],
     key !== null && `, key ${key}`,
     priority !== 0 && `, priority ${priority}`,
     patches_off.map((name) => `, patch ${name} off`).join(""),

@@ -2,7 +2,7 @@
 
 import { html } from "../elements.js";
 import { count, lasting } from "../words.js";
-import { appSessionUrl, badge, future, withCode } from "./parts.js";
+import { appSessionUrl, badge, breakable, future, withCode } from "./parts.js";
 
 const AFTER_FAILURE = "If the cause was temporary, Resume tries again. If it is a bug, deploy the fix, then Upgrade and Resume. Cancel gives up and compensates.";
 const AFTER_FAILED_CLEANUP = "Fix the cause, and Resume retries the cleanup. If it is a bug, deploy the fix and Upgrade first. Terminate gives up, and undoes nothing more.";
@@ -14,10 +14,13 @@ const UNFINISHED_CLEANUP = "its cleanup is unfinished";
 const retryText = ({ step, error }) => `Retrying ${step}: ${error}`;
 
 /**
- * A session that retries a step runs and waits in turn, and neither word tells that it is in trouble.
+ * A session that retries a step, or whose descendant is paused, runs and waits in turn, and neither word tells that it is in trouble.
  * @param {import("./api.js").Summary} session
  */
-export const statusBadge = ({ status, retrying }) => badge(retrying ? "retrying" : status);
+export function statusBadge({ status, retrying, paused_descendant }) {
+  if (retrying) return badge("retrying");
+  return badge(paused_descendant !== null && ["running", "waiting"].includes(status) ? "child_paused" : status);
+}
 
 /**
  * The step that fails, for how long, and the next action.
@@ -37,10 +40,23 @@ export function retryDiagnosis({ retrying, wakes_ms, reason }) {
 }
 
 /**
+ * Why a session makes no progress, with a link to its paused descendant in place of the words that name it.
+ * @param {import("./api.js").Summary} session
+ * @returns {import("../elements.js").Child}
+ */
+export function explanation(session) {
+  const { paused_descendant: id, reason, status } = session;
+  if (id === null || status === "paused") return ownExplanation(session);
+  const named = ["child", "descendant"].map((relation) => `its ${relation} \`${id}\` is paused`).find((text) => reason.startsWith(text));
+  const own = ownExplanation({ ...session, reason: named ? reason.slice(named.length).replace(/^; /, "") : reason });
+  return ["its descendant ", html("a", { href: appSessionUrl(id) }, breakable(id)), " is paused", own.some(Boolean) && "; ", own];
+}
+
+/**
  * What it waits for and which sessions hold that, and its reason unless that says the same.
  * @param {import("./api.js").Summary} session
  */
-export function explanation({ status, reason, waiting_for, wakes_ms, held_by, stranded, retrying }) {
+function ownExplanation({ status, reason, waiting_for, wakes_ms, held_by, stranded, retrying }) {
   if (retrying) return [retryText(retrying), reason !== "" && withCode(`; ${reason}`)];
   if (waiting_for.length === 0 || stranded) return reason ? withCode(reason.replace(HINT, "; $1")) : [];
   return [

@@ -7,6 +7,7 @@ import type { Child, ChildOptions, Context } from "../../context.js";
 import { milliseconds } from "../../durations.js";
 import { SessionCancelled, SessionFailed, SessionTerminated, SessionTimedOut, UsageError } from "../../errors.js";
 import { checkPriority, checkSizes, flowKey } from "../../flow.js";
+import { checkLabels, startLabels } from "../../labels.js";
 import type { Parser } from "../../parser.js";
 import type { ChildAnswers } from "../replay/offspring.js";
 import { Answer } from "../transport/answer.js";
@@ -72,6 +73,10 @@ function request(
   const { sizes } = options;
   checkSizes(sizes ?? {}, UsageError);
   const flow = { key: flowKey(options.key), priority: checkPriority(options.priority ?? defaultPriority(instance), UsageError) };
+  const fairKey = flowKey(options.fairKey);
+  const labels = checkLabels(options.labels);
+  const hasLabels = Object.keys(labels).length > 0;
+  if (hasLabels || fairKey) startLabels(instance.start, hasLabels ? "labels" : "fairKey");
   const payload = checkSize(encodeRecorded(instance, input), "the input of a child session");
   const timeoutMs = options.timeout === undefined ? undefined : Math.max(1, milliseconds(options.timeout));
   const appName = nameOf(app);
@@ -85,7 +90,8 @@ function request(
   const name = stem.replace(/~/g, "~~") + (suffix === "0.1" ? "" : `~${suffix}`);
   const requests = instance.waits.children.expect(key, answers);
   const child = { key, name, app: appName, timeout_ms: timeoutMs, sizes, trace: instance.spans?.forChild() };
-  if (flow.key || flow.priority) Object.assign(child, { flow });
+  if (flow.key || flow.priority || fairKey) Object.assign(child, { flow: { ...flow, ...(fairKey && { fair_key: fairKey }) } });
+  if (hasLabels) Object.assign(child, { labels });
   if (instance.gate.isProtected && instance.edition.rules.settlesCalls) Object.assign(child, { protected: true });
   const signature = instance.signatures.ofData({ input, ...(sizes && { sizes }) });
   instance.link.write({ type: "call", ...requests, ...child, signature }, payload);

@@ -11,6 +11,7 @@ import type { LinkOptions, Members, MessagesOptions, ReceiveOptions, StepFunctio
 import { type Duration, milliseconds } from "../../durations.js";
 import { PayloadError, Timeout, UsageError } from "../../errors.js";
 import { stepLimit } from "../../flow.js";
+import { type Labels, startLabels } from "../../labels.js";
 import type { Parser } from "../../parser.js";
 import type { Restart } from "../../replication.js";
 import { RetryPolicy } from "../../retry.js";
@@ -73,6 +74,10 @@ export class RoleContext extends RoleSignals implements Context {
   /** Apps that are older than this property may keep a field of their own under its name. */
   set priority(value: number) {
     Object.defineProperty(this, "priority", { value, writable: true, enumerable: true, configurable: true });
+  }
+
+  get labels(): Labels {
+    return startLabels(this.#instance.start, "ctx.labels");
   }
 
   get loaded(): unknown {

@@ -7,13 +7,13 @@ import type { WaitOptions } from "../../context.js";
 import { summary } from "../../describe.js";
 import { milliseconds } from "../../durations.js";
 import { CancelledError, PayloadTooLarge, ReplayDiffers, UsageError } from "../../errors.js";
+import { checkLabel } from "../../labels.js";
 import type { Callback, CallbackOptions, CallbackRequest, Request, SignalOptions, Signals, Timed } from "../../signals.js";
 import { type Caller, encodeRecorded, perform, rejectInStep } from "./caller.js";
 import { describeForm, newAddress, unpack, urlOf } from "./deliveries.js";
 
 const VALUE_BYTES = 512 << 10;
 const NAME_BYTES = 64;
-const LABEL_BYTES = 256;
 const REASON_CHARACTERS = 4000;
 
 type Options<T> = SignalOptions<T> & Partial<Timed>;
@@ -131,11 +131,8 @@ export class RoleSignals implements Signals {
   label(key: string, value: string): void {
     rejectInStep("label");
     const instance = this.#instance;
-    const label = { key: wellFormed(key), value: wellFormed(value) };
-    if (Object.values(label).some((text) => Buffer.byteLength(text) > LABEL_BYTES)) {
-      throw new UsageError(`the key and the value of a label have at most ${LABEL_BYTES} bytes each`);
-    }
-    if (!instance.gate.isClosed) instance.link.write({ type: "label", ...label });
+    const [name, text] = checkLabel(key, value);
+    if (!instance.gate.isClosed) instance.link.write({ type: "label", key: name, value: text });
   }
 
   /** The number and value of the next signal that parses. */
@@ -211,9 +208,4 @@ function small(payload: Payload, what: string): Payload {
   const size = payload.body.length + payload.contentType.length;
   if (size <= VALUE_BYTES) return payload;
   throw new PayloadTooLarge(`${what} has ${size} bytes, but the limit is 512 KiB; use \`ctx.output\` for large values`);
-}
-
-/** Replaces lone surrogates, which are not valid UTF-8. */
-function wellFormed(text: string): string {
-  return Buffer.from(String(text)).toString();
 }

@@ -116,6 +116,8 @@ export interface Start {
     reference: number;
     /** That of the session. */
     priority: number;
+    /** Those with which the session started. Set from feature level 12 on. */
+    labels?: Record<string, string>;
   };
   workflow?: string;
   public_url?: string;
@@ -249,7 +251,8 @@ export type FromWorker =
       sizes?: Readonly<Record<string, number>>;
       trace?: TraceHeaders;
       signature?: Signature;
-      flow?: { key: string; priority: number };
+      flow?: { key: string; priority: number; fair_key?: string };
+      labels?: Readonly<Record<string, string>>;
       protected?: true;
     }
   | { type: "complete"; request: number; outcome: Outcome; error: string | undefined; preview?: string; failure?: Miss; unkeyed?: true }
