@@ -26,10 +26,11 @@ use super::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
 const ENABLED_KEY: &[u8] = b"chunked";
 /// A smaller record is stored whole.
 pub(crate) const MIN_CHUNKED_BYTES: usize = 64 << 10;
-const MIN_CHUNK_BYTES: usize = 2 << 10;
+/// A turn changes about a dozen places of a record, and each costs a chunk. Smaller chunks would lengthen the manifest by more than they save.
+const MIN_CHUNK_BYTES: usize = 1 << 10;
 const MAX_CHUNK_BYTES: usize = 32 << 10;
 /// Beyond its minimum, a chunk has two to this power bytes on average.
-const BOUNDARY_BITS: u32 = 12;
+const BOUNDARY_BITS: u32 = 10;
 /// The keys of all records, manifests and chunks are in this range.
 const RECORDS_FROM: &[u8] = b"history/\x05";
 const RECORDS_TO: &[u8] = b"history/\x06";
