@@ -33,7 +33,8 @@ fn name_paused_descendant(replica: &Replica, access: &Access, shown: &mut v1::Ap
     let is_covered = |it: &&SessionHead| access.covers_app_session((&apps.spec_of(it).app, &it.workflow), &it.id.0);
     let text = if let Some(descendant) = paused.find(is_covered) {
         shown.paused_descendant.clone_from(&descendant.id.0);
-        let relation = if descendant.ancestors().len() > 1 { "descendant" } else { "child" };
+        let is_child = descendant.ancestors().first().is_none_or(|parent| parent.generation.0 == shown.generation);
+        let relation = if is_child { "child" } else { "descendant" };
         format!("its {relation} `{}` is paused", descendant.id)
     } else {
         "a descendant that this token may not read is paused".to_owned()
