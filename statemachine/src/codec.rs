@@ -16,6 +16,7 @@ mod ledger;
 mod notices;
 mod offloaded;
 mod old_entries;
+mod permits;
 mod v1;
 mod v2;
 mod v3;

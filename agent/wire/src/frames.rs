@@ -10,7 +10,7 @@ use rekindle_statemachine::import;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use self::from_worker::{CallInfo, FromWorker, LinkRequest, PostInfo, Take, credit_cost};
+pub use self::from_worker::{CallInfo, FromWorker, LinkRequest, PostInfo, StepLimits, Take, credit_cost};
 pub use self::start::{Borrowed, FamilyInfo, ForkInfo, LedgerInfo, Restart, RestartKind, Settle, Trace, Undo};
 pub use self::to_worker::{Firing, ToWorker};
 

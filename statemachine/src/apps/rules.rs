@@ -40,7 +40,11 @@ impl ApplyContext<'_> {
 
     /// Follows the rules of every entry.
     fn conclude(&mut self, outcome: Result<AppReply, Refusal>) -> Result<AppReply, Refusal> {
-        self.index.buckets.refresh(self.state, self.effects.contains(&AppEffect::RevisionsChanged));
+        let revisions_changed = self.effects.contains(&AppEffect::RevisionsChanged);
+        if revisions_changed {
+            flow::overrides::revoke_excess(self, |_| true);
+        }
+        self.index.buckets.refresh(self.state, revisions_changed);
         self.pack_waiting();
         outcome
     }
@@ -54,6 +58,7 @@ impl ApplyContext<'_> {
             AppCommand::Promote(revision) => revisions::promote(self, *revision),
             AppCommand::Adopt(adoption) => reshaping::adopt(self, adoption),
             AppCommand::Release(release) => revisions::release(self, release),
+            AppCommand::OverrideLimit(request) => flow::overrides::set(self, request),
             AppCommand::Move(command) => moves::apply(self, command).inspect(|_| floors::lift(self, &command.id)),
             AppCommand::Transfer(list) => Ok(transfers::apply(self, list)),
             AppCommand::Rebind(rebind) => bindings::rebind(self, rebind),

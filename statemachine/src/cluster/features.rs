@@ -159,6 +159,10 @@ pub enum Feature {
     Widening,
     /// A child has its parent's labels and fair key, and roles read the labels with which their session started.
     Inheritance,
+    /// An attempt can need several limits, each at a cost.
+    SeveralLimits,
+    /// A client can replace the values of a limit, for one key or for all.
+    LimitOverrides,
     /// An operator can ask the roles of an app session for checkpoints.
     CheckpointRequests,
     /// A version can be a canary or be withdrawn, a start can choose one, and code without a version is ordered by its digest.
@@ -225,6 +229,8 @@ impl Feature {
             | Feature::KeptKeys
             | Feature::IncrementalStorage
             | Feature::Widening
+            | Feature::SeveralLimits
+            | Feature::LimitOverrides
             | Feature::CheckpointRequests
             | Feature::Releases
             | Feature::UntakenResults => Level(12),

@@ -7,6 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::extension::{Head, layout};
 use crate::apps::history::summary::{Details, Summary};
+use crate::apps::model::interactions::permits::PermitChange;
 use crate::apps::model::revision::attached::Service;
 use crate::apps::model::{
     Action, Activity, App, AppCommand, AppSession, Change, ChildRequest, Children, Death, Decision, Event, Fate, Form,
@@ -174,6 +175,8 @@ const LEVEL_12: &[(Feature, Uses)] = &[
     (Feature::Inheritance, AppCommand::uses_inheritance),
     (Feature::CheckpointRequests, AppCommand::uses_checkpoint_requests),
     (Feature::Releases, AppCommand::uses_releases),
+    (Feature::SeveralLimits, AppCommand::uses_several_limits),
+    (Feature::LimitOverrides, |command| matches!(command, AppCommand::OverrideLimit(_))),
 ];
 
 /// The same for level 11.
@@ -214,6 +217,12 @@ impl AppCommand {
             AppCommand::Restore(restore) => restore.saved.labels.is_some() || !restore.saved.flow.fair_key.is_empty(),
             _ => false,
         }
+    }
+
+    fn uses_several_limits(&self) -> bool {
+        let is_such =
+            |record: &Record| matches!(record, Record::Permit { change: PermitChange::RequestAll { .. }, .. });
+        matches!(self, AppCommand::Report(report) if report.records.iter().any(is_such))
     }
 
     fn uses_checkpoint_requests(&self) -> bool {

@@ -16,13 +16,16 @@ const RECEIPTS_KEY: &str = "@receipts";
 const REQUESTS_KEY: &str = "@requests";
 const CHECKPOINT_KEY: &str = "@checkpoint";
 
-fn encode_grant(Grant { role, attempt, number }: &Grant) -> (RoleId, FiredTimer) {
-    (*role, FiredTimer { key: format!("{GRANT_KEY}{number}/{attempt}"), time: EntryTime::default(), outcome: None })
+/// The timer's time is 0 without a start allowance, and otherwise one more than the allowance.
+fn encode_grant(Grant { role, attempt, number, start_allowance_ms }: &Grant) -> (RoleId, FiredTimer) {
+    let time = EntryTime(start_allowance_ms.map_or(0, |ms| ms + 1));
+    (*role, FiredTimer { key: format!("{GRANT_KEY}{number}/{attempt}"), time, outcome: None })
 }
 
 fn decode_grant((role, timer): &(RoleId, FiredTimer)) -> Option<Grant> {
     let (number, attempt) = timer.key.strip_prefix(GRANT_KEY)?.split_once('/')?;
-    Some(Grant { role: *role, attempt: attempt.to_owned(), number: number.parse().ok()? })
+    let start_allowance_ms = timer.time.0.checked_sub(1);
+    Some(Grant { role: *role, attempt: attempt.to_owned(), number: number.parse().ok()?, start_allowance_ms })
 }
 
 fn encode_attachment(key: &str, value: &impl Serialize) -> (RoleId, FiredTimer) {
@@ -90,7 +93,7 @@ mod tests {
 
     #[test]
     fn receipts_and_requests_are_read_back_beside_grants() {
-        let grants = vec![Grant { role: RoleId(1), attempt: "a/1".to_owned(), number: 3 }];
+        let grants = vec![Grant { role: RoleId(1), attempt: "a/1".to_owned(), number: 3, start_allowance_ms: Some(0) }];
         let receipts = BTreeMap::from([(4, Ok(2)), (9, Err(Refusal::QueueFull("full".to_owned())))]);
         let checkpoint = Some(Box::new(CheckpointRequest { number: 7, role: None, waits_for: vec!["a".to_owned()] }));
         let notices = Notices { grants, receipts, checkpoint, requests: vec![2, 5], ..Notices::default() };
@@ -100,7 +103,7 @@ mod tests {
     #[test]
     fn a_grant_has_the_bytes_of_level_6() {
         let timer = FiredTimer { key: "t".to_owned(), time: EntryTime(5), outcome: None };
-        let grant = Grant { role: RoleId(1), attempt: "a/1".to_owned(), number: 3 };
+        let grant = Grant { role: RoleId(1), attempt: "a/1".to_owned(), number: 3, start_allowance_ms: None };
         let notices =
             Notices { version: 9, fired: vec![(RoleId(0), timer)], grants: vec![grant], ..Notices::default() };
         let encoded = b"\x09\0\0\0\x02\0\x01t\x05\0\x01\x0d@permit/3/a/1\0\0\0\0\0";

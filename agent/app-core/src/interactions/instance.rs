@@ -20,7 +20,7 @@ use super::matching::forecasts::Forecast;
 use super::matching::shown_values::{Shown, Value};
 use super::matching::standstill::Standstill;
 use super::matching::swaps::Swaps;
-use super::steps::permits::Limited;
+use super::steps::permits::{Backlog, Limited};
 use super::steps::places::Places;
 use super::waits::native_timers::DueTimers;
 use super::{Arrival, Registration};
@@ -355,6 +355,10 @@ impl Step {
 pub(crate) enum StepTag {
     Request(u64),
     Waiting,
+    /// It is waiting, and not in a backlog.
+    InReach,
+    /// It is waiting behind others that have requested their permits.
+    Backlogged(Backlog),
     Queued(u64),
     Granted,
     Abandoned,
@@ -373,8 +377,11 @@ impl Listed for Step {
         let waiting = self.queued_at.map_or(StepTag::Waiting, StepTag::Queued);
         let is_abandoned = self.interest != Interest::Awaited;
         let is_unwanted = self.granted.is_none() && (is_abandoned || self.is_preempted);
-        [StepTag::Request(self.request), self.granted.map_or(waiting, |_| StepTag::Granted)]
+        let stage = self.granted.map_or(waiting, |_| StepTag::Granted);
+        let reach = self.limited.as_ref().and_then(|it| it.backlog).map_or(StepTag::InReach, StepTag::Backlogged);
+        [StepTag::Request(self.request), stage]
             .into_iter()
+            .chain((stage == StepTag::Waiting).then_some(reach))
             .chain(is_abandoned.then_some(StepTag::Abandoned))
             .chain(is_unwanted.then_some(StepTag::Unwanted))
     }

@@ -165,7 +165,7 @@ fn queue(
             preview,
             limit,
         } => {
-            let limited = limit.map(|limit| Limited::new(*limit, &env.spec)).transpose()?;
+            let limited = limit.map(|limit| Limited::new(*limit, env)).transpose()?;
             let post = call.as_mut().map_or(Ok(None), |call| outgoing_signals::take(call, input))?;
             instance.steps.push(Step {
                 request,

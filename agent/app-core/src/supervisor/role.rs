@@ -288,7 +288,8 @@ impl Role {
 
     /// One before `cancel` does not count, because it undoes a success that no caller has received.
     fn ending_compensation(&self) -> Option<u64> {
-        self.instance.steps.iter().find_map(|step| step.compensates).filter(|_| self.instance.cancel != Cancel::NotSent)
+        let is_ending = self.instance.cancel != Cancel::NotSent;
+        is_ending.then(|| self.instance.steps.iter().find_map(|step| step.compensates)).flatten()
     }
 
     pub(crate) fn return_credit(&mut self) {

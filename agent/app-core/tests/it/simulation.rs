@@ -10,7 +10,7 @@ use rekindle_app_core::ProcessId;
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
-use rekindle_statemachine::apps::flow::permits::{Limit, Rate};
+use rekindle_statemachine::apps::flow::permits::{Limit, LimitOverride, Rate, StepLimit};
 use rekindle_statemachine::apps::journal::{Event, Record, Report};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::summary::Status;
@@ -22,7 +22,7 @@ use crate::agent::{Agent, Workers, send_directives};
 use crate::attached::Fleet;
 use crate::audit;
 use crate::delegates::Delegates;
-use crate::worker::{GLITCH, Instance, LIMIT, Outside, number};
+use crate::worker::{FURTHER_LIMITS, GLITCH, Instance, LIMIT, Outside, number};
 use crate::world::{self, Cluster};
 
 const SESSIONS: [&str; 3] = ["a", "b", "c"];
@@ -62,6 +62,8 @@ struct World {
     has_standby: bool,
     /// Whether the offer changes.
     has_drift: bool,
+    /// The value of [`LIMIT`], and how many steps may run under it. Those that had their permits before it was lowered may finish.
+    concurrency: (u32, u32),
     /// Set if sessions are spread.
     delegates: Option<Delegates>,
     /// Set if the workers are attached.
@@ -94,7 +96,8 @@ impl World {
         let names = &["east", "west", "north"][..2 + usize::from(delegates.is_some())];
         let agents = names.iter().map(|name| Agent::new(cluster.register(name, 1))).collect();
         let (created, fired) = Default::default();
-        let outside = Outside { has_limit: !spec.limits.is_empty(), ..Outside::default() };
+        let has_further_limits = spec.limits.len() > 1;
+        let outside = Outside { has_limit: !spec.limits.is_empty(), has_further_limits, ..Outside::default() };
         let is_replicated = spec.roles.iter().any(|role| role.replicas.is_some());
         World {
             random,
@@ -106,6 +109,7 @@ impl World {
             is_replicated,
             has_standby: spec.has_standby(),
             has_drift: false,
+            concurrency: (1, 1),
             delegates,
             fleet: spec.is_attached().then(Fleet::default),
         }
@@ -138,8 +142,42 @@ impl World {
         if self.has_standby || self.delegates.is_some() || self.fleet.is_some() {
             self.require_single_instances();
         }
-        if self.outside.has_limit && self.instances().filter(|it| it.runs_limited_step()).count() > 1 {
-            self.outside.complaints.push("two steps run under a limit of one".to_owned());
+        if self.outside.has_further_limits && faulty && self.random.random_bool(0.01) {
+            self.override_limit();
+        }
+        if self.outside.has_limit {
+            self.require_limits();
+        }
+    }
+
+    /// Changes the concurrency of the shared limit, or the rate of a further one.
+    fn override_limit(&mut self) {
+        let [account, tokens] = FURTHER_LIMITS;
+        let value = self.random.random_range(1..=3);
+        let rate = Rate { count: 100 * value, period_ms: 1_000, burst: Some(3 * value) };
+        let (name, key) = [(LIMIT, ""), (account, "large"), (tokens, "")][self.random.random_range(0..3)];
+        let values = Limit { rate: (name != LIMIT).then_some(rate), concurrent: (name == LIMIT).then_some(value) };
+        if name == LIMIT {
+            self.concurrency = (value, self.concurrency.1.max(value));
+        }
+        let limit = StepLimit { name: name.to_owned(), key: key.to_owned() };
+        let request = LimitOverride { app: world::APP.to_owned(), limit, values };
+        self.cluster.apply(AppCommand::OverrideLimit(Box::new(request))).expect("a declared limit");
+    }
+
+    fn require_limits(&mut self) {
+        let (value, allowed) = &mut self.concurrency;
+        let (granted, _) = self.cluster.machine.app_index().permits(world::APP, LIMIT);
+        if granted <= u64::from(*value) {
+            *allowed = *value;
+        }
+        let allowed = *allowed as usize;
+        let running: Vec<_> = self.instances().filter(|it| it.runs_limited_step()).map(|it| it.account).collect();
+        if running.len() > allowed {
+            self.outside.complaints.push(format!("{} steps run under a limit of {allowed}", running.len()));
+        }
+        if running.iter().filter(|account| **account == Some("large")).count() > 1 {
+            self.outside.complaints.push("two steps of one account run under its limit of one".to_owned());
         }
     }
 
@@ -334,6 +372,20 @@ fn orders_are_charged_once_or_compensated_whatever_fails() {
 fn limited_steps_run_one_at_a_time_whatever_fails() {
     let (mut spec, rate) = (world::spec(), Rate { count: 50, period_ms: 1_000, burst: Some(2) });
     spec.limits.insert(LIMIT.to_owned(), Limit { rate: Some(rate), concurrent: Some(1) });
+    for seed in seeds(20, 150) {
+        run(seed, &spec).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    }
+}
+
+/// A deadlock would keep the sessions from finishing.
+#[test]
+fn several_limits_hold_while_their_values_change_whatever_fails() {
+    let mut spec = world::spec();
+    let [account, tokens] = FURTHER_LIMITS;
+    let one_at_a_time = Limit { rate: None, concurrent: Some(1) };
+    let rate = Some(Rate { count: 200, period_ms: 1_000, burst: Some(5) });
+    let limits = [(LIMIT, one_at_a_time), (account, one_at_a_time), (tokens, Limit { rate, concurrent: None })];
+    spec.limits = limits.map(|(name, limit)| (name.to_owned(), limit)).into();
     for seed in seeds(20, 150) {
         run(seed, &spec).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use rekindle_statemachine::apps::flow::permits::StepLimit;
+use rekindle_statemachine::apps::flow::permits::{Demand, StepLimit};
 use rekindle_statemachine::apps::journal::Verdict;
-use rekindle_wire::frames::{FromWorker, ToWorker};
+use rekindle_wire::frames::{FromWorker, StepLimits, ToWorker};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const PROTOCOL: &str = "global protocol Orders(role shop, role bank, role manager) {
@@ -28,6 +28,8 @@ pub(crate) const GLITCH: &str = "glitch";
 
 /// The limit of quotes and charges, if the app declares it.
 pub(crate) const LIMIT: &str = "provider";
+/// The limits that those steps also name, if the app declares them.
+pub(crate) const FURTHER_LIMITS: [&str; 2] = ["account", "tokens"];
 
 /// The side effects in external systems, by session and round.
 #[derive(Debug, Default)]
@@ -38,6 +40,7 @@ pub(crate) struct Outside {
     pub(crate) quotes: u64,
     pub(crate) complaints: Vec<String>,
     pub(crate) has_limit: bool,
+    pub(crate) has_further_limits: bool,
     /// If set, `shop` publishes it before each question. It reads it outside any step, and it may change.
     pub(crate) offer: Option<u64>,
     /// The offer that the manager has seen, by session and round.
@@ -84,6 +87,8 @@ pub(crate) struct Instance {
     due: Option<bool>,
     cancelled: bool,
     is_limited: bool,
+    /// The key of its session, if it names the further limits.
+    pub(crate) account: Option<&'static str>,
     /// Its round, and the offer that it has published then.
     offer: Option<(u64, u64)>,
     pub(crate) gone: bool,
@@ -98,6 +103,7 @@ impl Instance {
     pub(crate) fn take(&mut self, header: ToWorker, body: &[u8], outside: &mut Outside) {
         self.seen += 1;
         self.is_limited = outside.has_limit;
+        self.account = outside.has_further_limits.then_some(if self.session == "c" { "small" } else { "large" });
         match header {
             ToWorker::Restore { .. } => self.state = serde_json::from_slice(body).expect("its own checkpoint"),
             ToWorker::Start { session, role, replica, .. } => {
@@ -241,13 +247,25 @@ impl Instance {
         self.emit(FromWorker::Receive { request, from: None, take: <_>::default() }, 0);
     }
 
+    /// Quotes and charges list their limits in opposite orders.
+    fn limits(&self, kind: Request) -> StepLimits {
+        let shared = StepLimit { name: LIMIT.to_owned(), key: String::new() };
+        let Some(account) = self.account else { return StepLimits::One(shared) };
+        let [accounts, tokens] = FURTHER_LIMITS.map(str::to_owned);
+        let account = Demand { name: accounts, key: account.to_owned(), cost: 1 };
+        let tokens = |cost| Demand { name: tokens, key: String::new(), cost };
+        StepLimits::List(match kind {
+            Request::Quote => vec![shared.into(), account, tokens(2)],
+            _ => vec![tokens(7), account, shared.into()],
+        })
+    }
+
     fn step(&mut self, kind: Request, compensates: Option<(u64, u64)>) {
         let (request, round) = (self.request(kind), compensates.map_or(self.state.round, |(round, _)| round));
         let (key, name) = (format!("{kind:?}/{round}"), format!("{kind:?}"));
         let (begin, compensates) = (kind != Request::Quote, compensates.map(|(_, order)| order));
         let grace_ms = (kind == Request::Quote).then_some(1);
-        let limit = StepLimit { name: LIMIT.to_owned(), key: String::new() };
-        let limit = (self.is_limited && kind != Request::Refund).then(|| Box::new(limit));
+        let limit = (self.is_limited && kind != Request::Refund).then(|| Box::new(self.limits(kind)));
         self.emit(
             FromWorker::Step {
                 request,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rekindle_statemachine::apps::flow::Flow;
-use rekindle_statemachine::apps::flow::permits::StepLimit;
+use rekindle_statemachine::apps::flow::permits::{Demand, StepLimit};
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::rollback::signature::Signature;
 use rekindle_statemachine::apps::trace::TraceContext;
@@ -16,6 +16,14 @@ use crate::outcomes::{LateSuccess, Miss};
 
 /// The credit that a frame costs in addition to the size of its body.
 const FRAME_CREDIT: u64 = 64;
+
+/// The `limit` of a step. Only a list has costs, so an older agent refuses them instead of ignoring them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum StepLimits {
+    List(Vec<Demand>),
+    One(StepLimit),
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
@@ -60,9 +68,9 @@ pub enum FromWorker {
         /// Describes the arguments, for the timeline.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         preview: Option<String>,
-        /// The attempt waits for a permit of this limit.
+        /// The attempt waits for a permit of these limits.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        limit: Option<Box<StepLimit>>,
+        limit: Option<Box<StepLimits>>,
     },
     Complete {
         request: u64,

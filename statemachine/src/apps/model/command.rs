@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::blobs::UsedStore;
 use super::interactions::ledger::Choices;
+use super::interactions::permits::LimitOverride;
 use super::session::placement::Stage;
 use super::session::timeline::Operation;
 use super::{
@@ -119,6 +120,8 @@ pub enum AppCommand {
     },
     /// From clients.
     Release(#[serde(with = "crate::encoding::named")] Box<VersionRelease>),
+    /// From clients.
+    OverrideLimit(#[serde(with = "crate::encoding::named")] Box<LimitOverride>),
 }
 
 impl AppCommand {
@@ -161,6 +164,7 @@ impl AppCommand {
             | AppCommand::Rebind(_)
             | AppCommand::Rollout(..)
             | AppCommand::Release(_)
+            | AppCommand::OverrideLimit(_)
             | AppCommand::Report(_)
             | AppCommand::Place(_)
             | AppCommand::Delegation(..)

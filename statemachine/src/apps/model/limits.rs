@@ -50,6 +50,10 @@ pub const LABEL_BYTES: usize = 256;
 pub const FLOW_KEY_BYTES: usize = 256;
 /// Limits of steps that one app declares.
 pub const STEP_LIMITS: usize = 64;
+/// Limits that one step names.
+pub const LIMITS_PER_STEP: usize = 4;
+/// Overrides of limits, over all apps and keys.
+pub const LIMIT_OVERRIDES: usize = 200_000;
 /// Step or timer key. When reached: the session pauses.
 pub const KEY_BYTES: usize = 1_024;
 /// An error, reason or log line. When reached: truncated.

@@ -8,25 +8,28 @@
 //! * queued sessions of one key and priority are admitted in the order of their starts.
 
 pub(crate) mod deadlocks;
+pub(crate) mod overrides;
+pub(crate) mod permits;
 pub(crate) mod remnants;
 
-use std::collections::BTreeSet;
-
 use super::context::ApplyContext;
-use crate::apps::model::interactions::permits::Stage;
-use crate::apps::model::{AppSession, BucketId, Debounce, REFERENCE, RevisionSpec, SessionHead, Start, limits};
+use crate::apps::model::{AppSession, Debounce, REFERENCE, RevisionSpec, SessionHead, Start, limits};
 use crate::ids::{EntryTime, Generation};
 use crate::printable::excerpt;
 use crate::reply::{AppReply, Refusal};
 
-pub(crate) fn check(start: &Start) -> Result<(), Refusal> {
-    let key = &start.flow.key;
+fn check_key(key: &str) -> Result<(), Refusal> {
     if key.len() > limits::FLOW_KEY_BYTES || key.chars().any(char::is_control) {
         let (key, limit) = (excerpt(key, limits::NAME_BYTES), limits::FLOW_KEY_BYTES);
         return Err(Refusal::Invalid(format!(
             "`{key}` cannot be a key: use at most {limit} bytes without control characters"
         )));
     }
+    Ok(())
+}
+
+pub(crate) fn check(start: &Start) -> Result<(), Refusal> {
+    check_key(&start.flow.key)?;
     if start.debounce.is_some() && start.signal.is_some() {
         return Err(Refusal::Invalid("a start cannot have both `debounce` and `signal`".to_owned()));
     }
@@ -80,36 +83,4 @@ pub(crate) fn debounce(context: &mut ApplyContext<'_>, start: &Start) -> Option<
         AppReply::Debounced { id: session.id.clone() }
     };
     context.change(session.generation, replace).ok()
-}
-
-/// Grants those of a session's permits that are next in their queues.
-pub(crate) fn grant(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
-    let Some(session) = context.state.session(generation).filter(|it| it.flow.awaited_limit().is_some()) else {
-        return Ok(());
-    };
-    let (app, lane, entry) = (&context.state.spec_of(session).app, session.flow.lane(), context.entry);
-    let waiting = session.flow.permits().iter().filter(|permit| permit.stage == Stage::Waiting);
-    let ids: BTreeSet<_> = waiting.map(|permit| BucketId { app: app.clone(), limit: permit.limit.clone() }).collect();
-    let mut granted = BTreeSet::new();
-    let mut served = Vec::new();
-    for id in ids {
-        let next = context.index.buckets.grantable(&id, context.state, context.now, session.flow.permits().len());
-        let own = next.take_while(|(_, session, _)| *session == generation);
-        let before = granted.len();
-        granted.extend(own.map(|(.., number)| number));
-        served.extend((granted.len() > before).then_some(id));
-    }
-    if granted.is_empty() {
-        return Ok(());
-    }
-    context.change_head(generation, |session, _, effects| {
-        session.flow.grant_permits(&granted);
-        session.notify(effects);
-    })?;
-    for id in served {
-        if let Some((_, next, number)) = context.index.buckets.successor(&id, &lane) {
-            context.change_head(next, |next, _, _| next.flow.permit_mut(number).map(|permit| permit.turn = entry))?;
-        }
-    }
-    Ok(())
 }

@@ -79,6 +79,7 @@ fn subject(apps: &Apps, command: &AppCommand) -> Option<Generation> {
         | AppCommand::Promote(_)
         | AppCommand::Rollout(..)
         | AppCommand::Release(_)
+        | AppCommand::OverrideLimit(_)
         | AppCommand::DeleteApp { .. }
         | AppCommand::Expire
         | AppCommand::Archive(_)

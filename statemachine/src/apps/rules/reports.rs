@@ -1,5 +1,7 @@
 //! Applies an agent's records to a session.
 
+use std::collections::BTreeMap;
+
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::declared_name;
@@ -47,6 +49,7 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
         return Err(Refusal::Invalid("a report names a role that the protocol does not have".to_owned()));
     }
     let (now, entry, revision) = (context.now, context.entry, session.revision);
+    let ranks = flow::permits::ranks(context, &context.state.spec_of(session).app, report);
     let outcome = context.change(report.session, |session, spec, effects| {
         for (at, record) in report.records.iter().enumerate() {
             if let Err(cut) = verification::check(session, spec, record) {
@@ -59,7 +62,7 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
             observations::measure_record(record, session, &spec.app, effects);
             kept_checkpoints::note_record(session, spec, record);
             grants::follow(session, record);
-            apply_record(session, spec, record, (now, entry), effects);
+            apply_record(session, spec, record, (now, entry), &ranks, effects);
         }
         prune_waits(session);
         if report.records.iter().any(|record| matches!(record, Record::Checkpoint { .. })) {
@@ -77,7 +80,7 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
         }
     };
     follow_report(context, report);
-    flow::grant(context, report.session)?;
+    flow::permits::grant(context, report.session)?;
     flow::deadlocks::detect(context, report.session);
     if report.records.iter().any(|record| matches!(record, Record::Straggling)) {
         flow::remnants::leave(context, report.session);
@@ -137,6 +140,7 @@ fn apply_record(
     spec: &RevisionSpec,
     record: &Record,
     (now, entry): (EntryTime, u64),
+    ranks: &BTreeMap<&str, u64>,
     effects: &mut Vec<AppEffect>,
 ) {
     match record {
@@ -196,7 +200,7 @@ fn apply_record(
             retract(session, *role, retried);
         }
         Record::Note { role, note } => apply_note(session, *role, note, now),
-        Record::Permit { role, change } => session.flow.change_permit(*role, change, entry),
+        Record::Permit { role, change } => session.flow.change_permit(*role, change, entry, ranks),
         Record::Grant { id, change } => _ = grants::apply(session, id, change),
         Record::Version { role, version } => {
             let role = declared_name(session.network(spec).role_name(*role)).to_owned();

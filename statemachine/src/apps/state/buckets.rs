@@ -2,18 +2,20 @@
 //! its keys that is in use.
 //!
 //! An attempt starts some time after its grant: its session may have to be replayed, or its agent may be cut off. A grant therefore only
-//! reserves a token. The token is spent when the attempt is known to have started, or can no longer start.
+//! reserves its tokens. They are spent when the attempt is known to have started, or can no longer start. A permit that still waits for
+//! another limit spends nothing.
 //!
 //! Invariants
-//! * a bucket has at most `concurrent` permits that are granted or started;
-//! * however late they start, at most `burst + rate * t` attempts start in any time `t`, unless an erasure removes the key.
+//! * a bucket gives no permit a reservation while `concurrent` permits have one or have started;
+//! * however late they start, the attempts that start in any time `t` cost at most `burst + rate * t`, unless an erasure removes the key.
+//!   An attempt that costs more than `burst` waits for a full bucket, and the attempts after it wait until its debt is paid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Apps;
 use super::fair_queue::{FairQueue, Item};
 use super::keys::Keys;
-use crate::apps::model::interactions::permits::Stage;
+use crate::apps::model::interactions::permits::{Need, Stage};
 use crate::apps::model::{BucketId, Deficit, Erasure, Limit, Rate, SessionHead, StepLimit};
 use crate::cluster::features::{Feature, Level};
 use crate::ids::{EntryTime, Generation};
@@ -21,34 +23,66 @@ use crate::ids::{EntryTime, Generation};
 /// The number of refilled buckets whose records are deleted each time that a token is spent.
 const DELETIONS_PER_TOKEN: usize = 4;
 
-/// The log index of a permit's request, its session, and its number within the session.
-type PermitId = (u64, Generation, u64);
+/// A permit in a queue. The derived order is that of arrival.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Waiter {
+    since: u64,
+    pub(crate) session: Generation,
+    pub(crate) number: u64,
+    cost: u32,
+}
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Bucket {
     /// The waiting permits, each in the lane of its session.
-    queue: FairQueue<PermitId>,
-    /// Permits that are granted or started.
+    queue: FairQueue<Waiter>,
+    /// Permits that have a reservation here, or have started.
     held: u64,
-    /// Permits that are granted but not started.
+    /// The tokens of the permits that have not started.
     reserved: u64,
+    /// The permits that have a reservation here and wait for another limit, each as its session and number.
+    partial: BTreeSet<(Generation, u64)>,
     due: Option<EntryTime>,
 }
 
-impl Bucket {
-    /// When the bucket can grant `count` more permits. `None` if a permit has to start or end first.
-    fn time_for(&self, count: u64, id: &BucketId, apps: &Apps) -> Option<EntryTime> {
+/// What a bucket has to give, while its next permits are counted.
+#[derive(Clone, Copy)]
+struct Supply {
+    limit: Limit,
+    full_at_us: u64,
+    held: u64,
+    reserved: u64,
+}
+
+impl Supply {
+    fn of(bucket: &Bucket, id: &BucketId, apps: &Apps) -> Self {
         let limit = id.limit(apps);
-        if limit.concurrent.is_some_and(|concurrent| self.held + count > u64::from(concurrent)) {
-            return None;
-        }
-        let Some(rate) = limit.rate else { return Some(EntryTime(0)) };
-        let spare_us = rate.burst().checked_sub(self.reserved + count)?.saturating_mul(rate.interval_us());
-        Some(EntryTime(id.full_at_us(apps, &rate).saturating_sub(spare_us).div_ceil(1_000)))
+        let full_at_us = limit.rate.map_or(0, |rate| id.full_at_us(apps, &rate));
+        Supply { limit, full_at_us, held: bucket.held, reserved: bucket.reserved }
     }
 
-    fn can_grant(&self, count: u64, id: &BucketId, apps: &Apps, now: EntryTime) -> bool {
-        self.time_for(count, id, apps).is_some_and(|at| at <= now)
+    /// When it has enough for one more permit. `None` if a permit has to start or end first.
+    fn time_for(&self, cost: u32) -> Option<EntryTime> {
+        if self.limit.concurrent.is_some_and(|concurrent| self.held >= u64::from(concurrent)) {
+            return None;
+        }
+        let Some(rate) = self.limit.rate else { return Some(EntryTime(0)) };
+        let needed = self.reserved + u64::from(cost).min(rate.burst());
+        let spare_us = rate.burst().checked_sub(needed)?.saturating_mul(rate.interval_us());
+        Some(EntryTime(self.full_at_us.saturating_sub(spare_us).div_ceil(1_000)))
+    }
+
+    /// Counts one more permit. Returns whether there is enough for it now.
+    fn take(&mut self, cost: u32, now: EntryTime) -> bool {
+        let has_enough = self.time_for(cost).is_some_and(|at| at <= now);
+        self.held += 1;
+        self.reserved += u64::from(cost);
+        has_enough
+    }
+
+    fn is_exceeded(&self) -> bool {
+        self.limit.concurrent.is_some_and(|concurrent| self.held > u64::from(concurrent))
+            || self.limit.rate.is_some_and(|rate| self.reserved > rate.burst())
     }
 }
 
@@ -62,6 +96,8 @@ pub(crate) struct Buckets {
     refills: BTreeSet<(u64, BucketId)>,
     /// The buckets whose `due` is out of date. Empty between entries.
     stale: BTreeSet<BucketId>,
+    /// For an app, a limit's name and a rank, how often the permits with several limits have it. A limit has one rank at a time.
+    ranks: BTreeMap<(String, String, u64), u64>,
 }
 
 impl Buckets {
@@ -72,29 +108,88 @@ impl Buckets {
     }
 
     pub(crate) fn update(&mut self, session: &Keys<'_>, app: &str, is_added: bool) {
-        let count = |count: &mut u64| *count = if is_added { *count + 1 } else { *count - 1 };
+        let count = |count: &mut u64, by: u64| *count = if is_added { *count + by } else { *count - by };
         for permit in session.flow.permits() {
-            let id = BucketId { app: app.to_owned(), limit: permit.limit.clone() };
-            let bucket = self.in_use.entry(id.clone()).or_default();
-            match permit.stage {
-                Stage::Waiting => {
-                    let place = (permit.since, session.generation, permit.number);
-                    let item = Item::new(place, session.flow.priority(), permit.turn, None);
-                    bucket.queue.set_waiting(session.flow.lane(), item, is_added);
-                }
-                Stage::Granted => [&mut bucket.held, &mut bucket.reserved].into_iter().for_each(count),
-                Stage::Started => count(&mut bucket.held),
+            let number = permit.number;
+            if let Some(need) = permit.awaited() {
+                let waiter = Waiter { since: permit.since, session: session.generation, number, cost: need.cost };
+                let item = Item::new(waiter, session.flow.priority(), permit.turn, None);
+                self.change(app, &need.limit).queue.set_waiting(session.flow.lane(), item, is_added);
             }
-            self.stale.insert(id);
+            for need in permit.held() {
+                let bucket = self.change(app, &need.limit);
+                count(&mut bucket.held, 1);
+                if permit.stage != Stage::Started {
+                    count(&mut bucket.reserved, u64::from(need.cost));
+                }
+                if permit.stage == Stage::Waiting && is_added {
+                    bucket.partial.insert((session.generation, number));
+                } else {
+                    bucket.partial.remove(&(session.generation, number));
+                }
+            }
+            for need in permit.needs.iter().filter(|_| permit.needs.len() > 1) {
+                let key = (app.to_owned(), need.limit.name.clone(), need.rank);
+                let mut uses = self.ranks.remove(&key).unwrap_or(0);
+                count(&mut uses, 1);
+                self.ranks.extend((uses > 0).then_some((key, uses)));
+            }
         }
+    }
+
+    fn change(&mut self, app: &str, limit: &StepLimit) -> &mut Bucket {
+        let id = BucketId::new(app, limit);
+        self.stale.insert(id.clone());
+        self.in_use.entry(id).or_default()
+    }
+
+    /// The rank of a limit for a new permit: that of the existing permits, or else its present width.
+    pub(crate) fn rank(&self, apps: &Apps, app: &str, name: &str, cost: u32) -> u64 {
+        let first = self.ranks.range((app.to_owned(), name.to_owned(), 0)..).next().map(|(key, _)| key);
+        let existing = first.filter(|(its_app, its_name, _)| its_app == app && its_name == name);
+        existing.map_or_else(|| BucketId::of_all_keys(app, name).limit(apps).width(cost), |(.., rank)| *rank)
+    }
+
+    /// Stores or removes an override. A bucket that is in use or not full keeps the tokens that it has, so the change grants no new burst.
+    pub(crate) fn set_override(&mut self, apps: &mut Apps, id: &BucketId, values: Option<Limit>, now: EntryTime) {
+        let now_us = now.0.saturating_mul(1_000);
+        let in_use = self.in_use.range(id..).map(|(it, _)| it).take_while(|it| id.includes(it));
+        let deficits = apps.flow.deficits.iter_from(id).take_while(|(it, _)| id.includes(it));
+        let refilling = deficits.filter(|(_, deficit)| deficit.full_at_us > now_us).map(|(it, _)| it);
+        let before: BTreeMap<_, _> = in_use.chain(refilling).map(|it| (it.clone(), it.limit(apps).rate)).collect();
+        match values {
+            Some(values) => apps.flow.overrides.insert(id.clone(), values),
+            None => apps.flow.overrides.remove(id),
+        };
+        for (bucket, old) in before {
+            if let Some((old, new)) = old.zip(bucket.limit(apps).rate).filter(|(old, new)| old != new) {
+                let missing_us = bucket.full_at_us(apps, &old).saturating_sub(now_us);
+                let full_at_us = now_us.saturating_add(refill_time_us(missing_us, &old, &new));
+                let spender = apps.flow.deficits.get(&bucket).and_then(|deficit| deficit.spender);
+                self.record(apps, &bucket, Deficit { full_at_us, interval_us: new.interval_us(), spender });
+            }
+            self.stale.insert(bucket);
+        }
+    }
+
+    fn record(&mut self, apps: &mut Apps, id: &BucketId, deficit: Deficit) {
+        if let Some(before) = apps.flow.deficits.insert(id.clone(), deficit) {
+            self.refills.remove(&(before.full_at_us, id.clone()));
+        }
+        self.refills.insert((deficit.full_at_us, id.clone()));
+    }
+
+    /// The waiting permits with a reservation in a changed bucket that holds more than its limit allows.
+    pub(crate) fn excess(&self, apps: &Apps, is_changed: impl Fn(&BucketId) -> bool) -> BTreeSet<(Generation, u64)> {
+        let changed = self.in_use.iter().filter(|(id, bucket)| !bucket.partial.is_empty() && is_changed(id));
+        let exceeded = changed.filter(|(id, bucket)| Supply::of(bucket, id, apps).is_exceeded());
+        exceeded.flat_map(|(_, bucket)| &bucket.partial).copied().collect()
     }
 
     /// Adds an attempt of a terminated session to its bucket's held permits, or removes it.
     pub(crate) fn count_remnant(&mut self, app: &str, limit: &StepLimit, is_added: bool) {
-        let id = BucketId { app: app.to_owned(), limit: limit.clone() };
-        let bucket = self.in_use.entry(id.clone()).or_default();
+        let bucket = self.change(app, limit);
         bucket.held = if is_added { bucket.held + 1 } else { bucket.held - 1 };
-        self.stale.insert(id);
     }
 
     /// Updates `due` after an entry. If the revisions changed, any limit may have changed.
@@ -104,7 +199,7 @@ impl Buckets {
         }
         while let Some(id) = self.stale.pop_first() {
             let Some(bucket) = self.in_use.get_mut(&id) else { continue };
-            let due = bucket.queue.first().and_then(|_| bucket.time_for(1, &id, apps));
+            let due = bucket.queue.first().and_then(|first| Supply::of(bucket, &id, apps).time_for(first.cost));
             if let Some(before) = std::mem::replace(&mut bucket.due, due) {
                 self.due.remove(&(before, id.clone()));
             }
@@ -127,11 +222,13 @@ impl Buckets {
         });
     }
 
-    /// The numbers of held and of waiting permits.
+    /// The numbers of granted permits, and of those that wait in this limit's queues.
     pub(crate) fn usage(&self, app: &str, limit: &str) -> (u64, u64) {
-        let first = BucketId { app: app.to_owned(), limit: StepLimit { name: limit.to_owned(), key: String::new() } };
-        let own = self.in_use.range(first..).take_while(|(id, _)| id.app == app && id.limit.name == limit);
-        own.fold((0, 0), |(held, waiting), (_, bucket)| (held + bucket.held, waiting + bucket.queue.waiting()))
+        let first = BucketId::of_all_keys(app, limit);
+        let own = self.in_use.range(&first..).take_while(|(id, _)| first.includes(id));
+        own.fold((0, 0), |(granted, waiting), (_, bucket)| {
+            (granted + bucket.held - bucket.partial.len() as u64, waiting + bucket.queue.waiting())
+        })
     }
 
     pub(crate) fn next_due(&self) -> Option<EntryTime> {
@@ -141,37 +238,64 @@ impl Buckets {
     /// Up to `max` sessions that can be granted a permit now, in the order in which they have to be woken.
     pub(crate) fn grantees(&self, apps: &Apps, now: EntryTime, max: usize) -> Vec<Generation> {
         let due = self.due.iter().take_while(|(at, _)| *at <= now);
-        due.flat_map(|(_, id)| self.grantable(id, apps, now, max)).map(|(_, session, _)| session).take(max).collect()
+        due.flat_map(|(_, id)| self.grantable(id, apps, now, max)).map(|waiter| waiter.session).take(max).collect()
     }
 
     /// Up to `max` permits that a bucket can grant now, in order.
-    pub(crate) fn grantable(
-        &self,
-        id: &BucketId,
-        apps: &Apps,
-        now: EntryTime,
-        max: usize,
-    ) -> impl Iterator<Item = PermitId> {
-        self.in_use.get(id).into_iter().flat_map(move |bucket| {
-            let count = (1..).take(max).take_while(|count| bucket.can_grant(*count, id, apps, now)).count();
-            bucket.queue.next(count).into_iter().map(|(.., permit)| permit)
-        })
+    pub(crate) fn grantable(&self, id: &BucketId, apps: &Apps, now: EntryTime, max: usize) -> Vec<Waiter> {
+        let Some(bucket) = self.in_use.get(id) else { return Vec::new() };
+        let mut supply = Supply::of(bucket, id, apps);
+        // No permit costs less than 1, which bounds the part of the queue that has to be put in order.
+        let mut at_least_cost = supply;
+        let bound = (0..max).take_while(|_| at_least_cost.take(1, now)).count();
+        let waiters = bucket.queue.next(bound).into_iter().map(|(.., waiter)| waiter);
+        waiters.take_while(|waiter| supply.take(waiter.cost, now)).collect()
     }
 
     /// The first waiting permit of a lane, if other lanes compete with it.
-    pub(crate) fn successor(&self, id: &BucketId, lane: &str) -> Option<PermitId> {
+    pub(crate) fn successor(&self, id: &BucketId, lane: &str) -> Option<Waiter> {
         self.in_use.get(id).filter(|bucket| bucket.queue.lanes() > 1)?.queue.first_in(lane)
     }
 }
 
+/// How long a bucket takes to fill at the `new` rate, if it keeps the tokens that it has under the `old` one.
+fn refill_time_us(missing_us: u64, old: &Rate, new: &Rate) -> u64 {
+    let interval_us = u128::from(new.interval_us());
+    let missing_us = (u128::from(missing_us) * interval_us).div_ceil(u128::from(old.interval_us()));
+    let time_us = missing_us.saturating_add(u128::from(new.burst()) * interval_us);
+    u64::try_from(time_us.saturating_sub(u128::from(old.burst()) * interval_us)).unwrap_or(u64::MAX)
+}
+
+impl Apps {
+    /// The overrides of an app's limits, in order, from this one on. The empty key stands for all keys.
+    pub fn limit_overrides<'a>(
+        &'a self,
+        app: &'a str,
+        from: &StepLimit,
+    ) -> impl Iterator<Item = (&'a StepLimit, &'a Limit)> + use<'a> {
+        let own = self.flow.overrides.iter_from(&BucketId::new(app, from)).take_while(move |(id, _)| id.app == app);
+        own.map(|(id, values)| (&id.limit, values))
+    }
+}
+
 impl BucketId {
+    /// The values that apply to the bucket.
+    pub(crate) fn limit(&self, apps: &Apps) -> Limit {
+        let declared = self.declared(apps).unwrap_or_default();
+        if apps.flow.overrides.len() == 0 {
+            return declared;
+        }
+        let set = |id: &BucketId| apps.flow.overrides.get(id).copied().unwrap_or_default();
+        set(self).or(set(&BucketId::of_all_keys(&self.app, &self.limit.name))).or(declared)
+    }
+
     /// The latest revision's settings apply to the sessions of all revisions. Other services may add limits.
-    fn limit(&self, apps: &Apps) -> Limit {
+    pub(crate) fn declared(&self, apps: &Apps) -> Option<Limit> {
         let latest = apps.latest(&self.app).and_then(|(_, it)| it.spec.limits.get(&self.limit.name));
         let own = apps.revisions.values().filter(|revision| revision.spec.app == self.app);
         let earlier = || own.filter_map(|revision| revision.spec.limits.get(&self.limit.name)).last();
         let declared = || apps.rollout(&self.app)?.limits.get(&self.limit.name);
-        latest.or_else(declared).or_else(earlier).copied().unwrap_or_default()
+        latest.or_else(declared).or_else(earlier).copied()
     }
 
     fn full_at_us(&self, apps: &Apps, rate: &Rate) -> u64 {
@@ -182,12 +306,13 @@ impl BucketId {
 
 /// The tokens that a session has reserved, by the numbers of their permits.
 #[derive(Debug)]
-pub(crate) struct Reservations(BTreeMap<u64, BucketId>, Generation);
+pub(crate) struct Reservations(BTreeMap<u64, Vec<(BucketId, u32)>>, Generation);
 
 impl Reservations {
     pub(crate) fn of(session: &SessionHead, app: &str) -> Self {
         let granted = session.flow.permits().iter().filter(|permit| permit.stage == Stage::Granted);
-        let buckets = granted.map(|it| (it.number, BucketId { app: app.to_owned(), limit: it.limit.clone() }));
+        let tokens = |need: &Need| (BucketId::new(app, &need.limit), need.cost);
+        let buckets = granted.map(|permit| (permit.number, permit.needs.iter().map(tokens).collect()));
         Reservations(buckets.collect(), session.generation)
     }
 
@@ -201,21 +326,18 @@ impl Reservations {
 
     pub(crate) fn spend(self, apps: &mut Apps, buckets: &mut Buckets, now: EntryTime, level: Level) {
         let (now_us, spender) = (now.0.saturating_mul(1_000), level.has(Feature::Erasure).then_some(self.1));
-        for id in self.0.into_values() {
+        for (id, cost) in self.0.into_values().flatten() {
             let Some(rate) = id.limit(apps).rate else { continue };
             let interval_us = rate.interval_us();
-            let full_at_us = id.full_at_us(apps, &rate).max(now_us).saturating_add(interval_us);
-            let deficits = &mut apps.flow.deficits;
-            if let Some(before) = deficits.insert(id.clone(), Deficit { full_at_us, interval_us, spender }) {
-                buckets.refills.remove(&(before.full_at_us, id.clone()));
-            }
-            buckets.refills.insert((full_at_us, id.clone()));
+            let refill_us = interval_us.saturating_mul(u64::from(cost));
+            let full_at_us = id.full_at_us(apps, &rate).max(now_us).saturating_add(refill_us);
+            buckets.record(apps, &id, Deficit { full_at_us, interval_us, spender });
             buckets.stale.insert(id);
             for _ in 0..DELETIONS_PER_TOKEN {
                 if buckets.refills.first().is_some_and(|(at, _)| *at <= now_us)
                     && let Some((_, full)) = buckets.refills.pop_first()
                 {
-                    deficits.remove(&full);
+                    apps.flow.deficits.remove(&full);
                     buckets.stale.insert(full);
                 }
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::apps::model::interactions::permits::Stage;
+use crate::apps::model::interactions::permits::{Permit, Stage};
 use crate::apps::model::revision::attached::{RunId, Service};
 use crate::apps::model::{Binding, Phase, Pin, Rebind, SessionHead, StepLimit};
 use crate::apps::state::Apps;
@@ -81,10 +81,9 @@ impl<'a> Run<'a> {
             let queued = waiting.iter().filter(|session| session.lifecycle.phase == Phase::Queued);
             let slots: BTreeSet<_> = queued.filter_map(|it| Slots::awaited_by(it, self.apps, self.index)).collect();
             let holders: BTreeSet<Generation> = slots.into_iter().flat_map(|it| it.holders(self.index)).collect();
-            let limits: BTreeSet<_> = waiting.iter().flat_map(|session| limits_at(session, Stage::Waiting)).collect();
+            let limits: BTreeSet<_> = waiting.iter().flat_map(|session| awaited_limits(session)).collect();
             waiting = self.with_descendants(candidates.extract_if(.., |session| {
-                holders.contains(&session.generation)
-                    || limits_at(session, Stage::Granted).any(|it| limits.contains(it))
+                holders.contains(&session.generation) || reserved_limits(session).any(|it| limits.contains(it))
             }));
             blockers.extend(&waiting);
         }
@@ -152,6 +151,11 @@ fn rebind(session: &SessionHead, to: Binding) -> Option<Rebind> {
     (to != *from).then(|| Rebind { session: session.generation, from: from.clone(), to, tried_at: None })
 }
 
-fn limits_at(session: &SessionHead, stage: Stage) -> impl Iterator<Item = &StepLimit> {
-    session.flow.permits().iter().filter(move |permit| permit.stage == stage).map(|permit| &permit.limit)
+fn awaited_limits(session: &SessionHead) -> impl Iterator<Item = &StepLimit> {
+    session.flow.permits().iter().filter_map(Permit::awaited).map(|need| &need.limit)
+}
+
+fn reserved_limits(session: &SessionHead) -> impl Iterator<Item = &StepLimit> {
+    let unstarted = session.flow.permits().iter().filter(|permit| permit.stage != Stage::Started);
+    unstarted.flat_map(Permit::held).map(|need| &need.limit)
 }

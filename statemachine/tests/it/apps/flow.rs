@@ -6,3 +6,4 @@ mod imports;
 mod leases;
 mod limits;
 mod sessions;
+mod several_limits;

@@ -14,7 +14,7 @@ use rekindle_statemachine::shared::{Listed, Listing, Place};
 use rekindle_wire::frames::ToWorker;
 
 use super::verdicts::{self, Completion};
-use super::{outgoing_signals, permits, pipelining};
+use super::{outgoing_signals, pipelining};
 use crate::interactions::instance::{Grant, Interest, Step, StepTag};
 use crate::interactions::ledger::call_log::Admission;
 use crate::interactions::ledger::describe;
@@ -178,25 +178,29 @@ impl StepLog {
         let is_settling = instance.is_settling(env);
         // The role may be asking for the interrupted step under another key, which would repeat its effect.
         let awaits_claim = env.stop.is_none() && self.unclaimed(instance).is_some();
-        let mut requests = permits::Requests::default();
         let is_alone = instance.pending() == 1;
         // A claim needs no permit.
         let may_claim = track.is_exposed
             || calls.state.leftovers().next().is_some()
             || calls.state.effects_of(track.role).is_some_and(|it| !it.supplied.is_empty());
+        let mut requests = permits.begin_pass(track.role, &mut instance.steps, may_claim);
         while let Some(at) = instance
             .steps
-            .next_tagged(StepTag::Waiting, &mut cursor)
+            .next_tagged(StepTag::InReach, &mut cursor)
             .or_else(|| calls.dequeue(track.role, &mut instance.steps))
+            .or_else(|| requests.recall(&mut instance.steps))
         {
+            if !may_claim
+                && !permits.is_ready(track.role, &instance.steps[at])
+                && requests.defer(&mut instance.steps, at)
+            {
+                continue;
+            }
             let step = &instance.steps[at];
             // A wide fan-out is not scanned again for each place.
             if !may_claim && instance.places.wanted > 0 && step.limited.is_none() {
                 instance.places.wanted = instance.steps.len() - instance.steps.tagged(StepTag::Granted).count();
                 return;
-            }
-            if !may_claim && permits.is_out_of_reach(step, &requests) {
-                continue;
             }
             let begun = self.place_of(&step.attempt.key);
             let has_to_wait = begun.is_none() && (awaits_cancel || awaits_claim || step.is_preempted);

@@ -2,33 +2,48 @@
 //!
 //! Invariant: every grant is released, unless the assignment ends first. [`Permits::settle`] derives that from the roles' instances, so it holds
 //! however an attempt or an instance ends.
+//!
+//! A role has a bounded number of requests in the cluster. Its further steps wait in a [`Backlog`], which no pass over the steps visits, so
+//! an event costs the same however wide a fan-out is.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::directive::Notices;
-use rekindle_statemachine::apps::flow::permits::{Grant, PermitChange, Rate, StepLimit};
+use rekindle_statemachine::apps::flow::permits::{Demand, Grant, PermitChange, StepLimit};
 use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::apps::limits;
-use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::printable::excerpt;
+use rekindle_statemachine::shared::{Listing, Place};
+use rekindle_wire::frames::StepLimits;
 
 use crate::interactions::Instance;
-use crate::interactions::instance::Step;
+use crate::interactions::instance::{Step, StepTag};
 use crate::journal::{Env, Reporter, Violation};
 
-/// The maximum number of permit requests that one role has queued in the cluster, per limit and key, and in total. Further steps wait on
-/// the agent.
-const MAX_REQUESTS_PER_KEY: usize = 32;
+/// The maximum number of permit requests that one role has queued in the cluster, per group and in total.
+const MAX_REQUESTS_PER_GROUP: usize = 32;
 const MAX_REQUESTS: usize = 256;
-const MAX_START_ALLOWANCE_MS: u64 = 1_000;
 
-/// The limit of a step.
+/// The limits of a step.
 #[derive(Debug)]
 pub(crate) struct Limited {
-    limit: StepLimit,
+    demands: Vec<Demand>,
+    /// A hash of the names and keys. Steps that agree in them form a group.
+    group: u64,
+    pub(crate) backlog: Option<Backlog>,
     pub(crate) is_requested: bool,
+}
+
+/// Why a step may not request its permit yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Backlog {
+    /// This group has enough requests.
+    Group(u64),
+    /// The role has enough requests.
+    Role,
 }
 
 #[derive(Debug, Default)]
@@ -46,24 +61,120 @@ struct UsedGrant {
     grant: Grant,
     /// The id of the instance's request for the step.
     request: u64,
-    /// Set while the cluster waits for the start, to count it against a rate. See [`start_allowance_ms`].
+    /// Set while the cluster waits for the start, to count it against a rate.
     start_allowance_ms: Option<u64>,
 }
 
 /// Counts the requests of one role's steps, in the order of the steps.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    by_limit: BTreeMap<StepLimit, usize>,
+    by_group: BTreeMap<u64, usize>,
     total: usize,
+    /// The step that has just left its backlog.
+    recalled: Option<Place>,
+}
+
+impl Requests {
+    fn is_full(&self, group: u64) -> bool {
+        self.by_group.get(&group) >= Some(&MAX_REQUESTS_PER_GROUP)
+    }
+
+    /// Counts a request, if there is capacity for it.
+    fn add(&mut self, group: u64) -> bool {
+        let has_capacity = self.total < MAX_REQUESTS && !self.is_full(group);
+        if has_capacity {
+            *self.by_group.entry(group).or_default() += 1;
+            self.total += 1;
+        }
+        has_capacity
+    }
+
+    /// Moves a step to a backlog, if it lacks capacity or would overtake the steps there. Returns whether it did.
+    pub(crate) fn defer(&mut self, steps: &mut Listing<Step>, at: Place) -> bool {
+        let Some(group) = steps[at].limited.as_ref().filter(|it| !it.is_requested).map(|it| it.group) else {
+            return false;
+        };
+        let is_recalled = self.recalled.take() == Some(at);
+        let follows = |backlog| !is_recalled && steps.find(StepTag::Backlogged(backlog)).is_some();
+        let backlog = if self.is_full(group) || follows(Backlog::Group(group)) {
+            Backlog::Group(group)
+        } else if self.total >= MAX_REQUESTS || follows(Backlog::Role) {
+            Backlog::Role
+        } else {
+            return false;
+        };
+        set_backlog(steps, at, Some(backlog));
+        true
+    }
+
+    /// Takes a step for which there is capacity from its backlog. Few groups can be full, so this skips only a few.
+    pub(crate) fn recall(&mut self, steps: &mut Listing<Step>) -> Option<Place> {
+        let mut first = (self.total < MAX_REQUESTS).then_some(Backlog::Group(0))?;
+        loop {
+            let at = first_backlogged(steps, first)?;
+            if let Some(Backlog::Group(group)) = steps[at].limited.as_ref().and_then(|it| it.backlog)
+                && self.is_full(group)
+            {
+                first = group.checked_add(1).map_or(Backlog::Role, Backlog::Group);
+                continue;
+            }
+            set_backlog(steps, at, None);
+            self.recalled = Some(at);
+            return Some(at);
+        }
+    }
+}
+
+/// The oldest step of the first backlog that has one, from this backlog on.
+fn first_backlogged(steps: &Listing<Step>, from: Backlog) -> Option<Place> {
+    steps.lowest(StepTag::Backlogged(from)..=StepTag::Backlogged(Backlog::Role))
+}
+
+fn set_backlog(steps: &mut Listing<Step>, at: Place, backlog: Option<Backlog>) {
+    if let Some(limited) = &mut steps.get_mut(at).limited {
+        limited.backlog = backlog;
+    }
 }
 
 impl Limited {
-    pub(crate) fn new(limit: StepLimit, spec: &RevisionSpec) -> Result<Self, Violation> {
-        if !spec.limits.contains_key(&limit.name) {
-            let name = excerpt(&limit.name, limits::NAME_BYTES);
-            return Err(Violation::Frame(format!("a step names the limit `{name}`, which the app does not declare")));
+    pub(crate) fn new(named: StepLimits, env: &Env) -> Result<Self, Violation> {
+        let mut demands = match named {
+            StepLimits::List(demands) => demands,
+            StepLimits::One(limit) => vec![limit.into()],
+        };
+        if !(1..=limits::LIMITS_PER_STEP).contains(&demands.len()) {
+            return Err(Violation::Frame(format!("a step names 1 to {} limits", limits::LIMITS_PER_STEP)));
         }
-        Ok(Limited { limit: StepLimit { key: bounded_key(&limit.key), ..limit }, is_requested: false })
+        for demand in &mut demands {
+            if !env.spec.limits.contains_key(&demand.name) {
+                let name = excerpt(&demand.name, limits::NAME_BYTES);
+                return Err(Violation::Frame(format!(
+                    "a step names the limit `{name}`, which the app does not declare"
+                )));
+            }
+            demand.key = bounded_key(&demand.key);
+        }
+        let names: BTreeSet<_> = demands.iter().map(|demand| (&demand.name, &demand.key)).collect();
+        let group = BuildHasherDefault::<DefaultHasher>::default().hash_one(names);
+        let limited = Limited { demands, group, backlog: None, is_requested: false };
+        if limited.plain().is_none() && !env.rules.several_limits {
+            return Err(Violation::Frame(
+                "a step with several limits or a cost needs feature level 12; upgrade all nodes and agents".to_owned(),
+            ));
+        }
+        Ok(limited)
+    }
+
+    /// Its demand, if that is the only one and has no cost.
+    fn plain(&self) -> Option<&Demand> {
+        self.demands.first().filter(|first| self.demands.len() == 1 && first.cost <= 1)
+    }
+
+    fn request(&self, attempt: String) -> PermitChange {
+        match self.plain().cloned() {
+            Some(Demand { name, key, .. }) => PermitChange::Request { attempt, limit: StepLimit { name, key } },
+            None => PermitChange::RequestAll { attempt, demands: self.demands.clone() },
+        }
     }
 }
 
@@ -83,12 +194,19 @@ impl Permits {
         }
     }
 
-    /// Whether a step can neither get nor request its permit, because enough earlier ones wait.
-    pub(crate) fn is_out_of_reach(&self, step: &Step, requests: &Requests) -> bool {
-        let is_full = |it: &Limited| {
-            requests.total >= MAX_REQUESTS || requests.by_limit.get(&it.limit) >= Some(&MAX_REQUESTS_PER_KEY)
-        };
-        self.unused.is_empty() && step.limited.as_ref().is_some_and(is_full)
+    /// Begins a pass over a role's steps. Those that need no request leave their backlogs: all if they may claim an earlier outcome, and
+    /// otherwise those whose permits an earlier instance has requested.
+    pub(crate) fn begin_pass(&self, role: RoleId, steps: &mut Listing<Step>, may_claim: bool) -> Requests {
+        while may_claim && let Some(at) = first_backlogged(steps, Backlog::Group(0)) {
+            set_backlog(steps, at, None);
+        }
+        for grant in self.unused.iter().filter(|grant| grant.role == role) {
+            let found = steps.with_key(&grant.attempt).next().map(|(at, _)| at);
+            if let Some(at) = found {
+                set_backlog(steps, at, None);
+            }
+        }
+        Requests::default()
     }
 
     /// Whether [`Permits::acquire`] would succeed.
@@ -105,24 +223,19 @@ impl Permits {
         env: &Env,
         reporter: &mut Reporter,
     ) -> bool {
-        let Some(Limited { limit, is_requested }) = &mut step.limited else { return true };
+        let Some(limited) = &mut step.limited else { return true };
         if let Some(at) = self.unused.iter().position(|grant| grant.role == role && grant.attempt == step.attempt.key) {
-            let rate = env.spec.limits.get(&limit.name).and_then(|it| it.rate);
-            let (grant, start_allowance_ms) = (self.unused.remove(at), rate.as_ref().map(start_allowance_ms));
+            let grant = self.unused.remove(at);
+            // Below level 12, a grant has no allowance, and the declared rate is the only one.
+            let declared = || Some(env.spec.limits.get(&limited.plain()?.name)?.rate?.start_allowance_ms(1));
+            let start_allowance_ms = grant.start_allowance_ms.or_else(declared);
             self.used.push(UsedGrant { grant, request: step.request, start_allowance_ms });
             return true;
         }
         // After a rollback, a held grant may have the same key. The leader would ignore the request as a repetition.
         let is_held = self.held.iter().any(|(it, _)| it.grant.role == role && it.grant.attempt == step.attempt.key);
-        if !is_held && requests.total < MAX_REQUESTS {
-            let of_key = requests.by_limit.entry(limit.clone()).or_default();
-            if *of_key < MAX_REQUESTS_PER_KEY {
-                (*of_key, requests.total) = (*of_key + 1, requests.total + 1);
-                if !std::mem::replace(is_requested, true) {
-                    let change = PermitChange::Request { attempt: step.attempt.key.clone(), limit: limit.clone() };
-                    reporter.push_now(Record::Permit { role, change });
-                }
-            }
+        if !is_held && requests.add(limited.group) && !std::mem::replace(&mut limited.is_requested, true) {
+            reporter.push_now(Record::Permit { role, change: limited.request(step.attempt.key.clone()) });
         }
         false
     }
@@ -194,11 +307,4 @@ impl Permits {
             reporter.push_now(Record::Permit { role, change: PermitChange::Release { number } });
         }
     }
-}
-
-/// How long after its `run` frame an attempt that has not ended counts as started. A busy worker runs attempts late and together, so
-/// they keep their tokens reserved meanwhile. The allowance is the time in which half of the burst refills, so it does not lower
-/// the throughput.
-fn start_allowance_ms(rate: &Rate) -> u64 {
-    (rate.burst().saturating_mul(rate.interval_us()) / 2_000).min(MAX_START_ALLOWANCE_MS)
 }

@@ -1,12 +1,12 @@
 //! The stored data of flow control: a session's key, priority and permits, and the parts of them that outlive the
 //! session.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
-use crate::apps::model::interactions::permits::{Grant, Permit, Stage};
+use crate::apps::model::interactions::permits::{Grant, Limit, Need, Permit, Stage};
 use crate::apps::model::{PermitChange, Phase, StepGrants, StepLimit};
 use crate::cluster::leases::Host;
 use crate::ids::Generation;
@@ -45,6 +45,23 @@ pub struct Debounce {
 pub(crate) struct FlowState {
     pub(crate) deficits: SharedMap<BucketId, Deficit>,
     pub(crate) remnants: SharedMap<Generation, Remnant>,
+    /// The values that clients have set. The empty key stands for all keys.
+    #[serde(skip_serializing_if = "has_none")]
+    pub(crate) overrides: SharedMap<BucketId, Limit>,
+}
+
+fn has_none(overrides: &SharedMap<BucketId, Limit>) -> bool {
+    overrides.len() == 0
+}
+
+impl FlowState {
+    pub(crate) fn remove_overrides(&mut self, app: &str) {
+        let own = self.overrides.iter_from(&BucketId::of_all_keys(app, "")).take_while(|(id, _)| id.app == app);
+        let ids: Vec<BucketId> = own.map(|(id, _)| id.clone()).collect();
+        for id in &ids {
+            self.overrides.remove(id);
+        }
+    }
 }
 
 /// A session's flow control state. Most sessions have none.
@@ -114,11 +131,6 @@ impl SessionFlow {
         self.state_mut().flow.priority = priority;
     }
 
-    pub(crate) fn grant_permits(&mut self, numbers: &BTreeSet<u64>) {
-        let granted = self.state_mut().permits.iter_mut().filter(|permit| numbers.contains(&permit.number));
-        granted.for_each(|permit| permit.stage = Stage::Granted);
-    }
-
     pub(crate) fn permits(&self) -> &[Permit] {
         self.0.as_ref().map_or(&[], |state| &state.permits)
     }
@@ -127,25 +139,22 @@ impl SessionFlow {
         self.0.as_mut()?.permits.iter_mut().find(|permit| permit.number == number)
     }
 
-    pub(crate) fn change_permit(&mut self, role: RoleId, change: &PermitChange, entry: u64) {
+    /// `ranks` has those of the requested limits.
+    pub(crate) fn change_permit(
+        &mut self,
+        role: RoleId,
+        change: &PermitChange,
+        entry: u64,
+        ranks: &BTreeMap<&str, u64>,
+    ) {
         let state = self.state_mut();
         match change {
             PermitChange::Request { attempt, limit } => {
-                state.permits.retain(|it| it.role != role || it.attempt != *attempt || it.limit == *limit);
-                if !state.permits.iter().any(|it| it.role == role && it.attempt == *attempt) {
-                    state.requested += 1;
-                    let (attempt, limit, number) = (attempt.clone(), limit.clone(), state.requested);
-
-                    state.permits.push(Permit {
-                        role,
-                        attempt,
-                        limit,
-                        number,
-                        since: entry,
-                        turn: entry,
-                        stage: Stage::Waiting,
-                    });
-                }
+                state.request(role, attempt, vec![Need::plain(limit.clone())], entry);
+            }
+            PermitChange::RequestAll { attempt, demands } => {
+                let needs = Need::all(demands, |name| ranks.get(name).copied().unwrap_or_default());
+                state.request(role, attempt, needs, entry);
             }
             PermitChange::Start { number } => {
                 if let Some(permit) = self.permit_mut(*number).filter(|permit| permit.stage == Stage::Granted) {
@@ -177,12 +186,17 @@ impl SessionFlow {
 
     pub(crate) fn grants(&self) -> impl Iterator<Item = Grant> {
         let granted = self.permits().iter().filter(|permit| permit.stage == Stage::Granted);
-        granted.map(|permit| Grant { role: permit.role, attempt: permit.attempt.clone(), number: permit.number })
+        granted.map(|permit| Grant {
+            role: permit.role,
+            attempt: permit.attempt.clone(),
+            number: permit.number,
+            start_allowance_ms: permit.start_allowance_ms,
+        })
     }
 
     /// The name of a limit for which one of its steps waits.
     pub fn awaited_limit(&self) -> Option<&str> {
-        self.permits().iter().find(|permit| permit.stage == Stage::Waiting).map(|permit| permit.limit.name.as_str())
+        self.permits().iter().find_map(Permit::awaited).map(|need| need.limit.name.as_str())
     }
 }
 
@@ -201,17 +215,56 @@ struct Queueing {
     requested: u64,
 }
 
+impl Queueing {
+    fn request(&mut self, role: RoleId, attempt: &str, needs: Vec<Need>, entry: u64) {
+        self.permits.retain(|it| it.role != role || it.attempt != attempt || it.covers(&needs));
+        if needs.is_empty() || self.permits.iter().any(|it| it.role == role && it.attempt == attempt) {
+            return;
+        }
+        self.requested += 1;
+        self.permits.push(Permit {
+            role,
+            attempt: attempt.to_owned(),
+            needs,
+            reserved: 0,
+            number: self.requested,
+            since: entry,
+            turn: entry,
+            stage: Stage::Waiting,
+            start_allowance_ms: None,
+        });
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct BucketId {
     pub(crate) app: String,
     pub(crate) limit: StepLimit,
 }
 
+impl BucketId {
+    pub(crate) fn new(app: &str, limit: &StepLimit) -> Self {
+        BucketId { app: app.to_owned(), limit: limit.clone() }
+    }
+
+    /// The bucket of the steps without a key. It precedes the other buckets of its limit, and its override applies to them all.
+    pub(crate) fn of_all_keys(app: &str, name: &str) -> Self {
+        BucketId { app: app.to_owned(), limit: StepLimit { name: name.to_owned(), key: String::new() } }
+    }
+
+    /// Whether its override applies to that bucket.
+    pub(crate) fn includes(&self, other: &BucketId) -> bool {
+        self.app == other.app
+            && self.limit.name == other.limit.name
+            && (self.limit.key.is_empty() || self.limit.key == other.limit.key)
+    }
+}
+
 /// The tokens that a bucket lacks. A full bucket needs no record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Deficit {
     pub(crate) full_at_us: u64,
-    /// The refill interval when this was recorded. If the rate has changed since, the bucket counts as full.
+    /// The refill interval when this was recorded. If a release has changed the rate since, the bucket counts as full.
     pub(crate) interval_us: u64,
     /// The session that has spent the last token, from level 10 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -226,7 +279,7 @@ pub(crate) struct Remnant {
     pub(crate) workflow: String,
     /// Set if `max_concurrent_per_key` applies to it.
     pub(crate) key: Option<String>,
-    /// One for each attempt that may be running.
+    /// The limits of each attempt that may be running.
     pub(crate) limits: Vec<StepLimit>,
     /// How long an attached worker may continue an attempt after the loss of its agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -29,6 +29,7 @@ pub struct Rules {
     pub known_requests: bool,
     pub inheritance: bool,
     pub kept_keys: bool,
+    pub several_limits: bool,
     pub untaken_results: bool,
     pub explicit_choices: bool,
 }
@@ -51,6 +52,7 @@ impl Rules {
             known_requests: level.has(Feature::KnownRequests),
             inheritance: level.has(Feature::Inheritance),
             kept_keys: level.has(Feature::KeptKeys),
+            several_limits: level.has(Feature::SeveralLimits),
             untaken_results: level.has(Feature::UntakenResults),
             explicit_choices: level.has(Feature::ExplicitChoices),
         }

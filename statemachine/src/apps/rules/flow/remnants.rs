@@ -20,7 +20,7 @@ pub(crate) fn leave(context: &mut ApplyContext<'_>, generation: Generation) {
         app: context.state.spec_of(session).app.clone(),
         workflow: session.workflow.clone(),
         key: session.flow.max_concurrent_per_key().map(|_| session.flow.admission_lane()),
-        limits: held.map(|permit| permit.limit.clone()).collect(),
+        limits: held.flat_map(|permit| &permit.needs).map(|need| need.limit.clone()).collect(),
         takeover_ms: session.placement.has_held_grants().then(|| context.state.spec_of(session).takeover_ms()),
     };
     if !remnant.hosts.is_empty() && (remnant.key.is_some() || !remnant.limits.is_empty()) {

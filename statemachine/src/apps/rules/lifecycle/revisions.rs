@@ -176,5 +176,6 @@ pub(crate) fn collect(context: &mut ApplyContext<'_>, id: RevisionId) {
     if latest.is_none() && context.state.revisions.values().all(|other| other.spec.app != name) {
         context.state.apps.remove(&name);
         context.state.rollouts.remove(&name);
+        context.state.flow.remove_overrides(&name);
     }
 }

@@ -115,7 +115,7 @@ fn advance(
     if is_admitted {
         flow::pass_turn(context, generation)?;
     }
-    flow::grant(context, generation)?;
+    flow::permits::grant(context, generation)?;
     flow::deadlocks::detect(context, generation);
     children::follow_stop(context, generation);
     Ok(AppReply::Done)

@@ -177,10 +177,15 @@ fn check_flow_limits(spec: &RevisionSpec) -> Result<(), Refusal> {
     }
     for (name, limit) in &spec.limits {
         check_name("a limit", name)?;
-        let has_zero = |rate: Rate| rate.count == 0 || rate.period_ms == 0 || rate.burst == Some(0);
-        if *limit == Limit::default() || limit.concurrent == Some(0) || limit.rate.is_some_and(has_zero) {
-            return Err(Refusal::Invalid(format!("limit `{name}` needs `rate`, `concurrent` or both, above 0")));
-        }
+        check_limit(name, limit)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn check_limit(name: &str, limit: &Limit) -> Result<(), Refusal> {
+    let has_zero = |rate: Rate| rate.count == 0 || rate.period_ms == 0 || rate.burst == Some(0);
+    if *limit == Limit::default() || limit.concurrent == Some(0) || limit.rate.is_some_and(has_zero) {
+        return Err(Refusal::Invalid(format!("limit `{name}` needs `rate`, `concurrent` or both, above 0")));
     }
     Ok(())
 }
