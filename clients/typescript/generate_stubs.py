@@ -17,6 +17,7 @@ HERE = Path(__file__).resolve().parent
 OUTPUT = HERE / "src" / "client" / "apps_pb.ts"
 PROTO = "rekindle/v1/apps.proto"
 METHODS = ("Start", "Get", "Wait", "List", "Signal", "Send", "Ask", "Query", "Control", "Rewind", "Repair", "Resolve", "Erase")
+OPERATING = ("SetLimit",)
 SERVING = ("RegisterWorker", "LocateAgents", "AttendRun")
 STREAMS = ("Outputs", "Stream", "Logs")
 SCALARS = {
@@ -62,7 +63,7 @@ def describe(field: Any) -> str:
 
 def lines(file: Any) -> Iterator[str]:
     """The generated module."""
-    methods = [file.services_by_name["Applications"].methods_by_name[name] for name in METHODS + STREAMS + SERVING]
+    methods = [file.services_by_name["Applications"].methods_by_name[name] for name in METHODS + OPERATING + STREAMS + SERVING]
     messages = list(dict.fromkeys(it for method in methods for it in (method.input_type, method.output_type)))
     for message in messages:
         inner = dict.fromkeys(value_of(field).message_type for field in message.fields)

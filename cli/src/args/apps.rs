@@ -103,6 +103,11 @@ pub(crate) enum App {
         #[arg(long, value_name = "ROLE")]
         role: Option<String>,
     },
+    /// Override a limit of steps, or list an app's limits
+    ///
+    /// An override replaces the earlier one of its key, and outlasts releases. A value that it omits stays as declared. With a LIMIT but no
+    /// values, the command removes the override.
+    Limit(AppLimit),
     /// List the versions of apps with their shares of new sessions, and the attached workers
     Workers {
         /// Only those of this app
@@ -113,6 +118,27 @@ pub(crate) enum App {
         /// Name of the app
         app: String,
     },
+}
+
+/// `app limit`
+#[derive(Args, Clone, Debug)]
+pub(crate) struct AppLimit {
+    /// Name of the app
+    pub(crate) app: String,
+    /// The limit to change. Without it, the command lists the limits and their overrides
+    pub(crate) limit: Option<String>,
+    /// Change it only for this key, such as a tenant
+    #[arg(long, value_name = "KEY", requires = "limit")]
+    pub(crate) key: Option<String>,
+    /// How often an attempt may start, such as 10/s, 600/m or 100/15m
+    #[arg(long, value_name = "RATE", requires = "limit")]
+    pub(crate) rate: Option<String>,
+    /// How many attempts may run at once
+    #[arg(long, value_name = "N", requires = "limit")]
+    pub(crate) concurrent: Option<u32>,
+    /// How many attempts may start ahead of the rate; by default those of one second
+    #[arg(long, value_name = "N", requires = "rate")]
+    pub(crate) burst: Option<u32>,
 }
 
 /// `session start --app`

@@ -6,6 +6,7 @@ pub(crate) mod deploy;
 pub(crate) mod dev;
 mod embedded;
 pub(crate) mod init;
+mod limits;
 pub(crate) mod lint;
 pub(crate) mod mcp;
 mod protocol_check;
@@ -52,6 +53,7 @@ pub(crate) fn manage(command: &App, global: &Global, output: &Output) -> Result<
             let request = v1::ReleaseRequest { app: app.clone(), version: version.clone(), share: *share, role };
             block_on(async { versions::release(&client(global)?, request, output).await })?;
         }
+        App::Limit(args) => block_on(async { limits::run(&client(global)?, args, output).await })?,
         App::Delete { app } => {
             let apps = block_on(async {
                 let client = client(global)?;

@@ -6,6 +6,7 @@ mod erasures;
 mod error;
 mod events;
 mod extract;
+mod limits;
 mod rewinds;
 mod schedules;
 mod sessions;
@@ -33,6 +34,8 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/openapi.json", get(|| async { text(OPENAPI.to_owned()) }))
         .route("/apps", get(list_apps))
         .route("/apps/{app}", delete(delete_app))
+        .route("/apps/{app}/limits", get(limits::list))
+        .route("/apps/{app}/limits/{limit}", post(limits::set))
         .route("/apps/{app}/recovery-table", get(show_recovery_table))
         .route("/apps/{app}/schemas", get(show_schemas))
         .route("/apps/{app}/sessions", post(sessions::start))

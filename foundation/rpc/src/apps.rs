@@ -145,6 +145,25 @@ impl Client {
         self.call_apps(None, request, rpc!(release)).await.map(drop)
     }
 
+    /// Overrides the declared values of a limit of steps, or removes the override.
+    pub async fn set_limit(&self, request: v1::SetLimitRequest) -> Result<(), ClientError> {
+        self.call_apps(None, request, rpc!(set_limit)).await.map(drop)
+    }
+
+    /// All overrides of an app's limits.
+    pub async fn limit_overrides(&self, app: &str) -> Result<Vec<v1::LimitOverride>, ClientError> {
+        let mut request = v1::ListLimitOverridesRequest { app: app.to_owned(), page_token: String::new() };
+        let mut overrides = Vec::new();
+        loop {
+            let page = self.call_apps(None, request.clone(), rpc!(list_limit_overrides)).await?;
+            overrides.extend(page.overrides);
+            if page.next_page_token.is_empty() {
+                return Ok(overrides);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
     /// Stops an app's schedules and rejects new sessions. Its running sessions continue.
     pub async fn delete_app(&self, app: &str) -> Result<(), ClientError> {
         let (id, request) = (Some(new_request_id()), v1::DeleteAppRequest { app: app.to_owned() });

@@ -167,6 +167,8 @@ asked! {
     Read LocateAgentsRequest None, |asked| Resource::Agents(&asked.app);
     Operate AttendRunRequest None, |asked| Resource::Session(&asked.id);
     Operate DeleteAppRequest Some("delete an app"), |asked| Resource::App(&asked.app);
+    Operate SetLimitRequest Some("set a limit of an app"), |asked| Resource::App(&asked.app);
+    Read ListLimitOverridesRequest None, |asked| Resource::App(&asked.app);
     Operate ReleaseRequest Some("release a version of an app"), |asked| Resource::App(&asked.app);
     Operate DeployCheckRequest Some("check an app's new code"), |asked| deployed(asked.revision.as_ref());
     Operate AppStartRequest Some("start a session"), |asked| Resource::AppStart(&asked.id, &asked.app);

@@ -23,7 +23,7 @@ const METHODS: &str = "
     GetStatus GetMetrics GetAgent ListSessions FindSession WatchSessions
     RestartRole MoveRole
     ListApps Release Interface RecoveryTable Allowed ControlSchedule Get Wait Watch Timeline List Outputs Stream Logs Query
-    Start Signal Send Control Rewind Repair Resolve";
+    SetLimit Start Signal Send Control Rewind Repair Resolve";
 
 /// A message and its visible fields on each line.
 const FIELDS: &str = "
@@ -51,7 +51,7 @@ const FIELDS: &str = "
     AppWorker name version roles agents revisions token leaving
     AppWorkflow name sessions max_concurrent max_concurrent_per_key
     AppWorkflow.SessionsEntry key value
-    AppLimit name concurrent rate period_ms held waiting
+    AppLimit name concurrent rate period_ms held waiting override_count
     AppRevision number deployed_ms sessions protocol roles workflows version absent_roles stranded
     AppSchedule name cron timezone next_ms paused blocked_by
     AppScheduleReply schedule sessions next_ms

@@ -452,20 +452,76 @@ class AppWorkflow(_message.Message):
     def __init__(self, name: _Optional[str] = ..., sessions: _Optional[_Mapping[str, int]] = ..., max_concurrent: _Optional[int] = ..., max_concurrent_per_key: _Optional[int] = ...) -> None: ...
 
 class AppLimit(_message.Message):
-    __slots__ = ("name", "concurrent", "rate", "period_ms", "held", "waiting")
+    __slots__ = ("name", "concurrent", "rate", "period_ms", "held", "waiting", "overrides", "override_count")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONCURRENT_FIELD_NUMBER: _ClassVar[int]
     RATE_FIELD_NUMBER: _ClassVar[int]
     PERIOD_MS_FIELD_NUMBER: _ClassVar[int]
     HELD_FIELD_NUMBER: _ClassVar[int]
     WAITING_FIELD_NUMBER: _ClassVar[int]
+    OVERRIDES_FIELD_NUMBER: _ClassVar[int]
+    OVERRIDE_COUNT_FIELD_NUMBER: _ClassVar[int]
     name: str
     concurrent: int
     rate: int
     period_ms: int
     held: int
     waiting: int
-    def __init__(self, name: _Optional[str] = ..., concurrent: _Optional[int] = ..., rate: _Optional[int] = ..., period_ms: _Optional[int] = ..., held: _Optional[int] = ..., waiting: _Optional[int] = ...) -> None: ...
+    overrides: _containers.RepeatedCompositeFieldContainer[LimitOverride]
+    override_count: int
+    def __init__(self, name: _Optional[str] = ..., concurrent: _Optional[int] = ..., rate: _Optional[int] = ..., period_ms: _Optional[int] = ..., held: _Optional[int] = ..., waiting: _Optional[int] = ..., overrides: _Optional[_Iterable[_Union[LimitOverride, _Mapping]]] = ..., override_count: _Optional[int] = ...) -> None: ...
+
+class LimitOverride(_message.Message):
+    __slots__ = ("name", "key", "concurrent", "rate", "period_ms", "burst")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    CONCURRENT_FIELD_NUMBER: _ClassVar[int]
+    RATE_FIELD_NUMBER: _ClassVar[int]
+    PERIOD_MS_FIELD_NUMBER: _ClassVar[int]
+    BURST_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    key: str
+    concurrent: int
+    rate: int
+    period_ms: int
+    burst: int
+    def __init__(self, name: _Optional[str] = ..., key: _Optional[str] = ..., concurrent: _Optional[int] = ..., rate: _Optional[int] = ..., period_ms: _Optional[int] = ..., burst: _Optional[int] = ...) -> None: ...
+
+class SetLimitRequest(_message.Message):
+    __slots__ = ("app", "name", "key", "rate", "concurrent", "burst")
+    APP_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    RATE_FIELD_NUMBER: _ClassVar[int]
+    CONCURRENT_FIELD_NUMBER: _ClassVar[int]
+    BURST_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    name: str
+    key: str
+    rate: str
+    concurrent: int
+    burst: int
+    def __init__(self, app: _Optional[str] = ..., name: _Optional[str] = ..., key: _Optional[str] = ..., rate: _Optional[str] = ..., concurrent: _Optional[int] = ..., burst: _Optional[int] = ...) -> None: ...
+
+class SetLimitReply(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ListLimitOverridesRequest(_message.Message):
+    __slots__ = ("app", "page_token")
+    APP_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    page_token: str
+    def __init__(self, app: _Optional[str] = ..., page_token: _Optional[str] = ...) -> None: ...
+
+class ListLimitOverridesReply(_message.Message):
+    __slots__ = ("overrides", "next_page_token")
+    OVERRIDES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    overrides: _containers.RepeatedCompositeFieldContainer[LimitOverride]
+    next_page_token: str
+    def __init__(self, overrides: _Optional[_Iterable[_Union[LimitOverride, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class AppRevision(_message.Message):
     __slots__ = ("number", "deployed_ms", "sessions", "protocol", "roles", "workflows", "version", "absent_roles", "stranded")

@@ -38,6 +38,7 @@ export const METHODS = {
   Repair: ["AppRepairRequest", "AppRewindReply"],
   Resolve: ["AppResolveRequest", "AppResolveReply"],
   Erase: ["AppEraseRequest", "AppErasure"],
+  SetLimit: ["SetLimitRequest", "SetLimitReply"],
   Outputs: ["AppOutputsRequest", "AppOutput"],
   Stream: ["AppStreamRequest", "AppStreamEvent"],
   Logs: ["AppLogsRequest", "AppLogLine"],
@@ -267,6 +268,16 @@ export const MESSAGES = {
     outOfReach: [8, "string", "repeated"],
     schedules: [9, "string", "repeated"],
     warnings: [10, "string", "repeated"],
+  },
+  SetLimitRequest: {
+    app: [1, "string"],
+    name: [2, "string"],
+    key: [3, "string", "optional"],
+    rate: [4, "string", "optional"],
+    concurrent: [5, "uint32", "optional"],
+    burst: [6, "uint32", "optional"],
+  },
+  SetLimitReply: {
   },
   AppOutputsRequest: {
     id: [1, "string"],

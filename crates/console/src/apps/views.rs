@@ -41,6 +41,13 @@ pub fn version_state(version: &v1::AppVersion) -> &'static str {
     }
 }
 
+pub fn limit_override(it: &v1::LimitOverride) -> Json {
+    json!({
+        "name": it.name, "key": it.key, "concurrent": it.concurrent, "rate": it.rate, "period_ms": it.period_ms,
+        "burst": it.burst,
+    })
+}
+
 pub fn app(app: &v1::AppInfo) -> Json {
     let versions = app.versions.iter().map(|it| {
         json!({"name": it.name, "label": it.label, "roles": it.roles, "state": version_state(it), "share": it.share})
@@ -75,6 +82,7 @@ pub fn app(app: &v1::AppInfo) -> Json {
         json!({
             "name": it.name, "concurrent": it.concurrent, "rate": it.rate, "period_ms": it.period_ms,
             "held": it.held, "waiting": it.waiting,
+            "overrides": it.overrides.iter().map(limit_override).collect::<Vec<_>>(), "override_count": it.override_count,
         })
     });
     json!({

@@ -24,7 +24,8 @@ import { Problem, call } from "../calls.js";
  * @typedef {{name: string, sessions: Record<string, number>, max_concurrent: number | null,
  *   max_concurrent_per_key: number | null}} Workflow
  * @typedef {{name: string, concurrent: number | null, rate: number | null, period_ms: number | null, held: number,
- *   waiting: number}} Limit
+ *   waiting: number, overrides: LimitOverride[], override_count: number}} Limit
+ * @typedef {{key: string | null, concurrent: number | null, rate: number | null, period_ms: number | null}} LimitOverride
  * @typedef {{time_ms: number, cause: string, restarted: string[], unaffected: string[]}} Recovery
  * @typedef {{time_ms: number, origin: string, unaffected: string[],
  *   cuts: {role: string, from_position: number, to_position: number, reason: string}[],

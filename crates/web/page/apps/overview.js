@@ -76,7 +76,7 @@ export function card({ name, workflows, limits, active, queued, max_concurrent, 
       html("a", { href: `#/apps/${encodeURIComponent(name)}` }, "Recovery table"),
     ),
     workflows.length > 0 && table(["Workflow", "Unfinished sessions", "At once", "Actions"], workflows.map(workflowRow)),
-    limits.length > 0 && table(["Limit of steps", "Allows", "Running", "Waiting"], limits.map(limitRow)),
+    limits.length > 0 && table(["Limit of steps", "Allows", "Running", "Waiting"], limits.flatMap(limitRows)),
     table(["Revision", "Deployed", "Unfinished sessions", ...(hasProtocol ? ["Protocol", "Roles"] : [])], revisionRows.reverse(), "No revisions."),
     schedules.length > 0 && table(["Schedule", "Times", "Time zone", "Next start", "Actions"], scheduleRows),
   );
@@ -94,9 +94,24 @@ function workflowRow({ name, sessions, max_concurrent, max_concurrent_per_key })
   ];
 }
 
-/** @param {import("./api.js").Limit} limit */
-function limitRow({ name, concurrent, rate, period_ms, held, waiting }) {
-  return [name, [concurrent && `${concurrent} at once`, period_ms && `${rate} per ${lasting(period_ms)}`].filter(Boolean).join(", "), held, waiting];
+/**
+ * A limit with the values that apply to it, and then the keys that have their own.
+ * @param {import("./api.js").Limit} limit
+ */
+function limitRows(limit) {
+  const { name, held, waiting, overrides, override_count } = limit;
+  const ofAllKeys = overrides.filter(({ key }) => key === null);
+  const values = ofAllKeys.length > 0 ? `${allowed(...ofAllKeys, limit)} (declared: ${allowed(limit)})` : allowed(limit);
+  const keys = overrides.filter(({ key }) => key !== null).map((own) => [`${name} for ${own.key}`, allowed(own, ...ofAllKeys, limit), "", ""]);
+  const omitted = override_count - overrides.length;
+  return [[name, values, held, waiting], ...keys, ...(omitted > 0 ? [[`${name} for ${omitted} more keys`, "see rekindle app limit", "", ""]] : [])];
+}
+
+/** @param {Omit<import("./api.js").LimitOverride, "key">[]} layers The first one that has a value decides it. */
+function allowed(...layers) {
+  const concurrent = layers.find((layer) => layer.concurrent)?.concurrent;
+  const rated = layers.find((layer) => layer.period_ms);
+  return [concurrent && `${concurrent} at once`, rated?.period_ms && `${rated.rate} per ${lasting(rated.period_ms)}`].filter(Boolean).join(", ");
 }
 
 /**

@@ -224,6 +224,22 @@ impl v1::applications_server::Applications for AppsService {
         Ok(Response::new(v1::ReleaseReply {}))
     }
 
+    async fn set_limit(&self, request: Request<v1::SetLimitRequest>) -> Answer<v1::SetLimitReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        self.commit(&caller, None, revisions::limits::command(request)?).await?;
+        Ok(Response::new(v1::SetLimitReply {}))
+    }
+
+    async fn list_limit_overrides(
+        &self,
+        request: Request<v1::ListLimitOverridesRequest>,
+    ) -> Answer<v1::ListLimitOverridesReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.read_barrier().await?;
+        let access = caller.access()?;
+        Ok(Response::new(revisions::limits::overrides(&self.cluster.replica.state(), &access, &request)?))
+    }
+
     async fn delete_app(&self, request: Request<v1::DeleteAppRequest>) -> Answer<v1::DeleteAppReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         self.commit(&caller, None, AppCommand::DeleteApp { app: request.app }).await?;

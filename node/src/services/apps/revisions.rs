@@ -3,6 +3,7 @@
 pub(crate) mod changes;
 pub(crate) mod compatibility;
 pub(crate) mod inputs;
+pub(super) mod limits;
 pub(super) mod listing;
 pub(super) mod machines;
 pub(crate) mod manifest;

@@ -4,7 +4,6 @@ use rekindle_proto::convert::apps as convert;
 use rekindle_proto::v1;
 use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::AppIndex;
-use rekindle_statemachine::apps::model::Rollout;
 use rekindle_statemachine::apps::revision::{App, Revision, Schedule};
 use rekindle_statemachine::apps::summary::Summary;
 
@@ -67,7 +66,7 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             schedules: apps.latest(name).iter().flat_map(|(_, latest)| &latest.spec.schedules).map(schedule).collect(),
             sessions: index.statuses(name).map(|(status, count)| (status.name().to_owned(), count)).collect(),
             workflows: apps.latest(name).map(|(_, latest)| workflows(latest, index)).unwrap_or_default(),
-            limits: apps.latest(name).map(|(_, latest)| limits(latest, apps.rollout(name), index)).unwrap_or_default(),
+            limits: super::limits::of_app(&state, name),
             deleted: app.latest.is_none(),
             max_concurrent: app.max_concurrent.unwrap_or(0),
             queued_since_ms: next.map_or(0, |session| session.lifecycle.not_before.0),
@@ -87,17 +86,6 @@ fn workflows(revision: &Revision, index: &AppIndex) -> Vec<v1::AppWorkflow> {
             .collect(),
         max_concurrent: spec.max_concurrent,
         max_concurrent_per_key: spec.max_concurrent_per_key,
-    });
-    described.collect()
-}
-
-fn limits(revision: &Revision, rollout: Option<&Rollout>, index: &AppIndex) -> Vec<v1::AppLimit> {
-    let mut limits = rollout.map(|rollout| rollout.limits.clone()).unwrap_or_default();
-    limits.extend(revision.spec.limits.clone());
-    let described = limits.iter().map(|(name, limit)| {
-        let (held, waiting) = index.permits(&revision.spec.app, name);
-        let (rate, period_ms) = limit.rate.map(|rate| (rate.count, rate.period_ms)).unzip();
-        v1::AppLimit { name: name.clone(), concurrent: limit.concurrent, rate, period_ms, held, waiting }
     });
     described.collect()
 }
