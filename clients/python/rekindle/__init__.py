@@ -62,6 +62,7 @@ from .errors import (
 )
 from .hooks import Current, Recovery
 from .message import FailedMessage, Failure, Message
+from .permits import Permit
 from .retry import Retry, RetryAfter
 from .serving.app import App
 from .signals import Callback, Request
@@ -148,6 +149,7 @@ __all__ = [
     "OutcomeUnknown",
     "PayloadError",
     "PayloadTooLarge",
+    "Permit",
     "Protocol",
     "ProtocolError",
     "Question",

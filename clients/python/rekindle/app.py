@@ -16,6 +16,7 @@ from .errors import AppError
 from .hooks import Around, Hook, Hooks, around
 from .interactive import CellSchedules, allows_redefinition
 from .options import Hosting, PoolOptions, ProtocolOptions, WorkflowOptions
+from .permits import Limits
 from .retry import Retry
 from .roles import Reading, Role
 from .signatures import MapFunction, P, Result
@@ -213,7 +214,7 @@ class App:
         output: str | os.PathLike[str] | Callable[[Any], str | os.PathLike[str]] | None = None,
         retry: Retry | int | None = None,
         timeout: Duration | None = None,
-        limit: str | None = None,
+        limit: Limits | None = None,
         max_dead_letters: int | None = None,
         escape_formulas: bool = True,
         **options: Unpack[PoolOptions],
@@ -233,7 +234,7 @@ class App:
                 order, as CSV if it ends in `.csv` and otherwise as JSON lines, and are not returned.
             retry: As for a step. An item that still fails becomes a `DeadLetter`.
             timeout: Of one call.
-            limit: Each call waits for this `limit`.
+            limit: As for a step. The functions of a `Permit` get the item, or the batch.
             max_dead_letters: The session may complete with so many. With more, or if every item is one, it fails and leaves
                 `output` as it was. Default: with any, it pauses at its end, before it replaces `output`; above 1,000 it fails.
             escape_formulas: In a CSV output, text that a spreadsheet would evaluate gets a leading apostrophe.
@@ -419,7 +420,7 @@ class App:
 
         Args:
             name: 1 to 64 letters, digits, `-`, `_` or `.`.
-            rate: How often an attempt may start, such as "10/s", "600/m" or "100/15m".
+            rate: How often an attempt may start, such as "10/s", "600/m" or "100/15m". A `Permit` can give an attempt a cost.
             concurrent: How many attempts may run at once.
             burst: How many attempts may start ahead of the rate. Default: those of one second, and at least 1.
         """

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import inspect
-import json
 import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from . import permits
 from .durations import milliseconds
-from .errors import AppError, UsageError, printable
+from .errors import AppError, UsageError
 
 READONLY = "__rekindle_readonly__"
 """Marks a step as read-only. `Context.step` passes the keyword `readonly` on to the function."""
@@ -27,11 +27,10 @@ HEARTBEAT_TIMEOUT = "__rekindle_heartbeat_timeout__"
 HEDGE = "__rekindle_hedge__"
 """Passes that option of `rekindle.step`."""
 DECORATED = "__rekindle_limit__"
-"""The keyword by which `rekindle.step` passes its `limit` and `limit_key`, apart from the function's own arguments."""
+"""The keyword by which `rekindle.step` passes its tuple of `Permit`s, apart from the function's own arguments."""
 
 _RATE = re.compile(r"\s*(\d+)\s*/\s*([\d.]*)\s*([a-z]+)\s*")
 _MAX_COUNT = (1 << 32) - 1
-_KEY_CHARACTERS = 1000
 
 
 def declare_limit(name: str, rate: str | None, concurrent: int | None, burst: int | None) -> dict[str, Any]:
@@ -66,29 +65,21 @@ def take_limit(
 ) -> str:
     """Removes a step's `limit` and `limit_key` from `kwargs`, and returns them as a field of the `step` frame."""
     if DECORATED in kwargs:
-        name, key = kwargs.pop(DECORATED)
+        named = kwargs.pop(DECORATED)
     elif _names_limit(declared, function, kwargs):
-        name, key = kwargs.pop("limit"), kwargs.pop("limit_key", None)
+        named = permits.named(kwargs.pop("limit"), kwargs.pop("limit_key", None))
     else:
         return ""
-    if name is None:
-        return ""
-    if name not in declared:
-        known = ", ".join(f"`{known}`" for known in declared) or "none"
-        raise UsageError(
-            f"step `{step}` names the limit {name!r}, but the app's limits are: {known}; "
-            f'declare it with `app.limit({name!r}, rate="10/s")`'
-        )
-    key = key(*args, **kwargs) if callable(key) else key
-    return ',"limit":' + json.dumps({"name": name, "key": _key(key)})
+    return permits.frame_field(named, declared, step, args, kwargs)
 
 
 def _names_limit(declared: Mapping[str, object], function: Callable[..., Any], kwargs: Mapping[str, Any]) -> bool:
     """`limit` is also a common parameter of step functions, which keep getting it unless it names a declared limit."""
-    name = kwargs.get("limit")
-    if not isinstance(name, str):
-        return False
-    return name in declared or _refuses(function, "limit")
+    limit = kwargs.get("limit")
+    items = limit if isinstance(limit, list | tuple) else (limit,)
+    if any(isinstance(item, permits.Permit) or (isinstance(item, str) and item in declared) for item in items):
+        return True
+    return isinstance(limit, str | list | tuple) and _refuses(function, "limit")
 
 
 def take_heartbeat_timeout(function: Callable[..., Any], kwargs: dict[str, Any]) -> Any:
@@ -131,11 +122,7 @@ def check_priority(priority: object, error: Callable[[str], Exception]) -> int:
 
 def child_flow(key: object, priority: int, fair_key: object) -> dict[str, Any]:
     """Returns the fields that a child's keys and priority add to the `call` frame."""
-    flow = {"key": _key(key), "priority": check_priority(priority, UsageError)}
-    if turn := _key(fair_key):
+    flow = {"key": permits.key_text(key), "priority": check_priority(priority, UsageError)}
+    if turn := permits.key_text(fair_key):
         flow["fair_key"] = turn
     return {"flow": flow} if any(flow.values()) else {}
-
-
-def _key(key: object) -> str:
-    return "" if key is None else printable(str(key)[:_KEY_CHARACTERS])

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, get_args, get_type_hints
 from zlib import crc32
 
-from . import codecs, flow
+from . import codecs, flow, permits
 from .codecs import zones
 from .durations import Duration
 from .errors import AppError, NotExecuted, OutcomeUnknown, TerminalError, summary
@@ -111,11 +111,12 @@ class Map:
     output: Path | Callable[[Any], Path] | None
     retry: Retry | int | None
     timeout: Duration | None
-    limit: str | None
+    limit: permits.Limits | None
     max_dead_letters: int | None
     escape_formulas: bool = True
 
     def __post_init__(self) -> None:
+        permits.named(self.limit)
         if not (self.name.isascii() and self.name.isidentifier()) or self.name in ("reader", "writer"):
             raise AppError(
                 f"{self.name!r} cannot name a map: use letters, digits and `_`, but not `reader` or `writer`"
@@ -177,7 +178,8 @@ class Map:
         The step is not idempotent, so that an item which kills its process is found in the same way.
         """
         apply = self._apply_async if inspect.iscoroutinefunction(self.function) else self._apply
-        options: dict[str, Any] = {"retry": retry, "timeout": self.timeout, flow.DECORATED: (self.limit, None)}
+        limits = permits.with_argument(permits.named(self.limit), lambda: self._argument(items))
+        options: dict[str, Any] = {"retry": retry, "timeout": self.timeout, flow.DECORATED: limits}
         # Each process loads its own.
         options[flow.VARIES] = ("model",)
         # A test's crash runs reuse outcomes by their keys, and so cannot follow a batch that is halved differently.
@@ -211,9 +213,12 @@ class Map:
     async def _apply_async(self, items: list[Any], model: Any) -> list[Any]:
         return self._results(await self._call(items, model), len(items))
 
-    def _call(self, items: list[Any], model: Any) -> Any:
+    def _argument(self, items: list[Any]) -> Any:
         """The function gets a copy, which it may change."""
-        argument = _convert(items if self.batch else items[0], _first_annotation(self.function))
+        return _convert(items if self.batch else items[0], _first_annotation(self.function))
+
+    def _call(self, items: list[Any], model: Any) -> Any:
+        argument = self._argument(items)
         return self.function(argument, model) if self.has_model else self.function(argument)
 
     def _results(self, returned: Any, count: int) -> list[Any]:

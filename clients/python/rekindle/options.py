@@ -8,6 +8,7 @@ from typing import Literal, TypedDict
 
 from .confinement import Secrets
 from .durations import Duration
+from .permits import Limits
 from .roles import Reading
 
 Hosting = Literal["shared", "process"]
@@ -87,5 +88,5 @@ class TransactionOptions(TypedDict, total=False):
     track_arguments: bool
     varies: Collection[str]
     compensate_with: Reading | None
-    limit: str | None
+    limit: Limits | None
     limit_key: object

@@ -8,7 +8,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, overload
 
-from . import flow, source_files
+from . import flow, permits, source_files
 from .durations import Duration
 from .errors import UsageError
 from .retry import Retry
@@ -53,14 +53,14 @@ def step(
     unknown: Callable[..., Any] | None = None,
     compensate: Callable[Concatenate[Result, Rest], object] | Callable[[], object] | None = None,
     compensate_with: Reading | None = None,
-    limit: str | None = None,
+    limit: permits.Limits | None = None,
     limit_key: object = None,
 ) -> Compensated[StepDecorator, Result, Rest]: ...
 def step(function: Callable[..., Any] | None = None, /, *, name: str | None = None, **options: Any) -> Any:
     """Makes each call of a function in a role a step. Await it there, also if it is not `async`.
 
     Outside a session, and inside another step, the function is called as it is. Outside a session, each call has a
-    new `idempotency_key()`. Inside a step that does not name its `limit`, it raises `UsageError`.
+    new `idempotency_key()`. Inside a step that does not name all of its limits, it raises `UsageError`.
 
     Args:
         function: A coroutine function, or a function, which runs in a thread.
@@ -78,9 +78,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
 
     parameters = inspect.signature(Context.step).parameters.values()
     known = [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]
-    limit = (options.pop("limit", None), options.pop("limit_key", None))
-    if not isinstance(limit[0], str) and limit != (None, None):
-        raise UsageError(f"`limit` must name a limit that `app.limit` declares, but is {limit[0]!r}")
+    limits = permits.named(options.pop("limit", None), options.pop("limit_key", None))
     is_tracked = options.pop("track_arguments", True)
     varies = options.pop("varies", ())
     heartbeat_timeout = options.pop("heartbeat_timeout", None)
@@ -98,13 +96,13 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
             is_idempotent=bool(options.get("idempotent")),
             is_readonly=readonly,
             has_compensation=options.get("compensate") is not None,
-            has_limit=limit[0] is not None,
+            has_limit=bool(limits),
             has_timeout=options.get("timeout") is not None or heartbeat_timeout is not None,
         )
         if reason is not None:
             raise UsageError(f"this step cannot have `hedge=True`: {reason}")
         options[flow.HEDGE] = True
-    options[flow.DECORATED] = limit
+    options[flow.DECORATED] = limits
     if heartbeat_timeout is not None:
         options[flow.HEARTBEAT_TIMEOUT] = heartbeat_timeout
     if readonly:
@@ -122,7 +120,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
 
         def call(*args: Any, **kwargs: Any) -> Any:
             if (ctx := role_context()) is None:
-                with _plain_call(function, key, limit[0]):
+                with _plain_call(function, key, limits):
                     return function(*args, **kwargs)
             # The function's own `timeout` is not that of the step.
             bound = {keyword: kwargs.pop(keyword) for keyword in known if keyword in kwargs} if kwargs else None
@@ -131,7 +129,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
 
         async def call_async(*args: Any, **kwargs: Any) -> Any:
             if role_context() is None:
-                with _plain_call(function, key, limit[0]):
+                with _plain_call(function, key, limits):
                     return await function(*args, **kwargs)
             return await call(*args, **kwargs)
 
@@ -143,10 +141,10 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
 
 
 @contextlib.contextmanager
-def _plain_call(function: Callable[..., Any], name: str, limit: str | None) -> Iterator[None]:
+def _plain_call(function: Callable[..., Any], name: str, limits: tuple[permits.Permit, ...]) -> Iterator[None]:
     attempt = current_attempt.get()
-    if limit is not None:
-        nested_limits.check(name, limit)
+    if limits:
+        nested_limits.check(name, [limit.name for limit in limits])
     if attempt is not None and (mocks := attempt.call.run.resources.mocks) is not None:
         mocks.check_nested(attempt.call, function, name)
     if attempt is not None or direct_call.get() is not None:

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
-from .. import flow
+from .. import flow, permits
 from ..errors import NotExecuted, OutcomeUnknown, UsageError
 from ..retry import Retry
 from ..worker.replay.scope import current_run
@@ -88,6 +88,7 @@ def check_options(options: object, owner: str, has_lookup: bool = True) -> Optio
         raise UsageError(f"{owner} has the unknown step option {unknown[0]!r}; the options are {', '.join(_OPTIONS)}")
     if not isinstance(options.get("retry"), Retry | int | None):
         raise UsageError(f"{owner}: `retry` must be a `rekindle.Retry(...)` or a number, but is {options['retry']!r}")
+    permits.named(options.get("limit"))
     if options.get("unknown") is not None:
         if not has_lookup or options.get("idempotent") or options.get("readonly"):
             raise UsageError(f"{owner} runs again after a crash, so it cannot have the step option `unknown`")
@@ -178,16 +179,19 @@ async def run(
     """
     run, ctx = current_run.get(), role_context()
     assert run is not None and ctx is not None
-    # `Context.step` would take an unknown limit for an argument of the function.
-    if "limit" in options and options["limit"] not in run.resources.settings.get("limits", {}):
-        raise UsageError(f"step `{name}` has the limit {options['limit']!r}, which no `app.limit` declares")
+    described = preview or Preview()
+    limits = permits.with_argument(permits.named(options.get("limit")), lambda: described.request(argument))
+    if undeclared := [it.name for it in limits if it.name not in run.resources.settings.get("limits", {})]:
+        raise UsageError(f"step `{name}` has the limit {undeclared[0]!r}, which no `app.limit` declares")
     policy = options.get("retry") or None
     if isinstance(policy, int):
         policy = Retry(attempts=policy)
     retry = RecordedRetry(policy) if policy else None
     call = _Call(body, lookup, retry, state, recorder or Recorder())
-    call.describe(preview or Preview(), argument)
+    call.describe(described, argument)
     keywords = {**options, "retry": retry, "unknown": call.look_up if lookup and options.get("unknown") else None}
+    if keywords.pop("limit", None):
+        keywords["limit"] = limits
     # The arguments are prompts, or follow from recorded replies.
     keywords[flow.VARIES] = signatures.ALL
     if effect is not None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from ..worker.scope import current_instance
@@ -27,6 +27,10 @@ class Message(NamedTuple):
 class Preview:
     """What the timeline shows of a step. By default, its argument and its result."""
 
+    def request(self, argument: Any) -> Any:
+        """What the functions of a `Permit` get."""
+        return argument
+
     def start(self, argument: Any) -> str:
         """Describes the call."""
         return previews.value(argument)
@@ -44,6 +48,11 @@ def records_prompts() -> bool:
         for app in (instance._app, instance._app.parent)
         if app is not None
     )
+
+
+def prompt_text(prompt: Iterable[Message]) -> str:
+    """All the text of a prompt, with the arguments of its tool calls."""
+    return "\n".join(message.text + "".join(str(arguments) for _, arguments in message.tool_calls) for message in prompt)
 
 
 def text_of(content: Any) -> str:

@@ -250,6 +250,28 @@ class AsyncClient(Erasing, _BaseClient):
         request.roots = roots
         return self._pages(self._router, request)
 
+    async def set_limit(
+        self,
+        app: App | str,
+        name: str,
+        *,
+        key: object = None,
+        rate: str | None = None,
+        concurrent: int | None = None,
+        burst: int | None = None,
+    ) -> None:
+        """Overrides the values that `app.limit` declares, for one key or for all. Without values, it removes the override.
+
+        It replaces the earlier override of that key. An omitted value comes from the override of all keys, or else from the
+        declaration. The change applies to waiting steps at once, and grants no new burst. The override outlasts releases and
+        erasures, until it is removed or the app is deleted.
+
+        Raises:
+            InvalidRequest: The app declares no such limit, the key is empty, or a value is invalid.
+            UnknownApp: The app has never been served or deployed.
+        """
+        await self._call(Attempts(self._router), "SetLimit", messages.limit_override(app, name, key, rate, concurrent, burst))
+
     async def close(self) -> None:
         """Closes the connections. Sessions continue."""
         for channel in self._router.close():

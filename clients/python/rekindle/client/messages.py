@@ -103,6 +103,23 @@ def _app_name(app: object) -> str:
     return _text(getattr(definition, "name", app), "the app")
 
 
+def limit_override(
+    app: object, name: str, key: object, rate: str | None, concurrent: int | None, burst: int | None
+) -> pb.SetLimitRequest:
+    """Builds the request of `set_limit`."""
+    for option, count in (("concurrent", concurrent), ("burst", burst)):
+        if count is not None and not (type(count) is int and 1 <= count < 1 << 32):
+            raise InvalidRequest(f"`{option}` must be an integer of at least 1, but is {count!r}")
+    return pb.SetLimitRequest(
+        app=_app_name(app),
+        name=_text(name, "the name of the limit"),
+        key=None if key is None else _text(str(key), "the key"),
+        rate=None if rate is None else _text(rate, "`rate`"),
+        concurrent=concurrent,
+        burst=burst,
+    )
+
+
 def versions(version: object) -> dict[str, str]:
     """The `versions` of a start."""
     by_role = version if isinstance(version, Mapping) else {"": version}

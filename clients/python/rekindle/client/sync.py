@@ -198,6 +198,7 @@ class Client(_BaseClient):
     session = _blocking(AsyncClient.session)
     list = _blocking(AsyncClient.list)
     erase = _blocking(AsyncClient.erase)
+    set_limit = _blocking(AsyncClient.set_limit)
 
     def close(self) -> None:
         """Closes the connections. Sessions continue."""

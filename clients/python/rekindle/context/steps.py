@@ -98,9 +98,9 @@ class Steps(Base):
             compensate_with: "recorded" gives the compensation its arguments and captured variables as they were when
                 the step ended, and "live" as they are when it runs. Default: that of the app. Without either, the
                 arguments are the recorded ones, and the session pauses if a captured value has changed.
-            kwargs: For `fn`, except `limit`, if it is the name of an `app.limit`, and then `limit_key`. Each attempt
-                waits for that limit. `limit_key` is a value, or a function of the step's arguments that returns one;
-                each value has the whole limit to itself.
+            kwargs: For `fn`, except `limit`, if it is the name of an `app.limit`, a `rekindle.Permit`, or a list of up to four
+                of them. Each attempt waits for all of these limits. `limit="name", limit_key=key` is short for
+                `limit=Permit("name", key=key)`.
                 `heartbeat_timeout`, unless `fn` accepts that keyword, is like `timeout`, but counts from the last
                 `rekindle.heartbeat()`.
                 `hedge=True`, unless `fn` accepts that keyword, is as for `rekindle.step`.
@@ -128,7 +128,7 @@ class Steps(Base):
             readonly, is_untracked = kwargs.pop(flow.READONLY, False), kwargs.pop(flow.UNTRACKED, False)
             post, silence = kwargs.pop(flow.POST, None), flow.take_heartbeat_timeout(fn, kwargs)
             hedge, hold = flow.take_hedge(fn, kwargs), kwargs.pop(flow.HOLD, None)
-            if is_declared and kwargs[flow.DECORATED][0] is None:
+            if is_declared and not kwargs[flow.DECORATED]:
                 del kwargs[flow.DECORATED]
             else:
                 limit_field = flow.take_limit(run.resources.settings.get("limits", {}), name, fn, args, kwargs)
@@ -207,7 +207,7 @@ class Steps(Base):
         run = self._enter(call)
         if not all(isinstance(it, str) and len(it) < 1 << 14 and it == printable(it) for it in address.values()):
             raise UsageError(f"`ctx.{call}` takes short strings as the id and the names, but got {address!r:.300}")
-        options: dict[str, Any] = {flow.DECORATED: (None, None)}
+        options: dict[str, Any] = {flow.DECORATED: ()}
         if run.resources.mocks is None or not run.resources.mocks.has(step):
             # The cluster decides which refusals are retried, and how often.
             options |= {flow.POST: (f',"post":{json.dumps(address)}', body), "retry": Retry()}

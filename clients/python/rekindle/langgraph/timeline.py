@@ -25,6 +25,9 @@ class TaskPreview(Preview):
         self._input = input
         self._listener = listener
 
+    def request(self, argument: Any) -> Any:
+        return self._input
+
     def start(self, argument: Any) -> str:
         # The rest of the state may hold credentials.
         messages = values.messages_of(self._input)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..ai.timeline import Message, Preview, model_call, text_of
+from ..ai.timeline import Message, Preview, model_call, prompt_text, text_of
 
 
 class ModelPreview(Preview):
@@ -16,10 +16,16 @@ class ModelPreview(Preview):
         self._model = name if isinstance(name, str) else type(model).__name__
         self._request = request
 
+    def request(self, argument: Any) -> str:
+        return prompt_text(self._prompt())
+
     def start(self, argument: Any) -> str:
+        return model_call(self._model, self._prompt())
+
+    def _prompt(self) -> list[Message]:
         instructions, input = self._request["system_instructions"], self._request["input"]
         prompt = [Message("user", input)] if isinstance(input, str) else list(map(_message, input))
-        return model_call(self._model, [Message("system", instructions), *prompt] if instructions else prompt)
+        return [Message("system", instructions), *prompt] if instructions else prompt
 
     def end(self, result: Any) -> str:
         if isinstance(result, list):

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from pydantic_ai.durable_exec import ModelRequestParams
 
-from ..ai.timeline import Message, Preview, model_call, text_of
+from ..ai.timeline import Message, Preview, model_call, prompt_text, text_of
 from ..worker.values import previews
 
 _ROLES = {"system-prompt": "system", "user-prompt": "user"}
@@ -19,6 +19,9 @@ class ModelPreview(Preview):
     def __init__(self, request: ModelRequestParams) -> None:
         self._request = request
 
+    def request(self, argument: Any) -> str:
+        return prompt_text(self._prompt(str))
+
     def start(self, argument: Any) -> str:
         return model_call(self._request.model_id or self._request.run_context.model.model_name, list(self._prompt()))
 
@@ -29,7 +32,7 @@ class ModelPreview(Preview):
         tokens = {key: response["usage"].get(key) for key in ("input_tokens", "output_tokens")}
         return model_call(response["model_name"], None, _reply(response["parts"]), **tokens)
 
-    def _prompt(self) -> Iterator[Message]:
+    def _prompt(self, show_value: Callable[[Any], str] = previews.value) -> Iterator[Message]:
         messages = self._request.messages
         if instructions := getattr(messages[-1], "instructions", None):
             yield Message("system", instructions)
@@ -40,7 +43,7 @@ class ModelPreview(Preview):
             for part in message.parts:
                 content = getattr(part, "content", None)
                 is_text = part.part_kind in _ROLES or isinstance(content, str)
-                yield Message(_ROLES.get(part.part_kind, "tool"), (text_of if is_text else previews.value)(content))
+                yield Message(_ROLES.get(part.part_kind, "tool"), (text_of if is_text else show_value)(content))
 
 
 def _reply(parts: list[dict[str, Any]]) -> Message:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import functools
-import json
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from typing import Any
 
+from ... import permits
 from ...errors import UsageError
 from ..replay.run import RoleRun
 from . import current_attempt
@@ -55,16 +55,21 @@ def _follow_thread_pools() -> None:
     ThreadPoolExecutor.submit = submit  # type: ignore[method-assign,assignment]
 
 
-def check(step: str, limit: str) -> None:
-    """Raises `UsageError` inside a step, unless that has a permit of the limit, or is a compensation, which never needs one."""
+def check(step: str, limits: list[str]) -> None:
+    """Raises `UsageError` inside a step, unless that has a permit of each limit, or is a compensation, which never needs one."""
     outer = _outer_call()
     if outer is None or not outer.counts_for_limits:
         return
-    if outer.limit_field and json.loads(outer.limit_field.partition(":")[2])["name"] == limit:
+    held = permits.names_in(outer.limit_field)
+    missing = [limit for limit in limits if limit not in held]
+    if not missing:
         return
+    remedy = f'give `{outer.name}` the option `limit="{missing[0]}"`'
+    if held or len(missing) > 1:
+        remedy = f"add {' and '.join(f'`{limit}`' for limit in missing)} to the `limit` list of `{outer.name}`"
     problem = (
-        f"step `{outer.name}` calls step `{step}`, whose limit `{limit}` cannot hold inside another step\n"
-        f'hint: call `{step}` from the workflow, or give `{outer.name}` the option `limit="{limit}"`, so that it counts as one call'
+        f"step `{outer.name}` calls step `{step}`, whose limit `{missing[0]}` cannot hold inside another step\n"
+        f"hint: call `{step}` from the workflow, or {remedy}, so that it counts as one call"
     )
     if outer.run.memos.get(_MEMO) is not None:
         raise UsageError(problem)
