@@ -344,7 +344,7 @@ pub(crate) enum AppSession {
     /// effects are compensated, and the session first pauses if one cannot be. With --app, --since and --until instead of an id, the
     /// step runs again in every unfinished session in which it ran in that time, and the finished ones are listed.
     Repair(Box<super::repair::RepairArgs>),
-    /// Remove the values of finished app sessions, and of their children and forks, from every node and the blob store
+    /// Remove the values of app sessions, and of their children and forks, from every node and the blob store
     ///
     /// Each id stays in use for its `keep`. The exit status is 1 unless all have confirmed.
     Erase(Box<super::erase::EraseArgs>),

@@ -109,6 +109,20 @@ async function control() {
   while (!(await all(failed.logs())).some(({ text }) => text.includes("out of stock"))) await setTimeout(10);
 }
 
+async function erasure() {
+  const labels = { tenant: "typescript" };
+  const { handle } = await start("steps", null, { delay: "1h", labels });
+  for (const options of [{}, { labels: {} }, { labels: { ...labels, region: undefined } }, { labels, terminate: true, dry_run: true }]) {
+    await assert.rejects(client.erase(/** @type {rekindle.EraseOptions} */ (options)), rekindle.InvalidRequest);
+  }
+  await assert.rejects(client.erase({ labels }), rekindle.SessionLives);
+  assert.deepEqual((await client.erase({ labels, terminate: true, dryRun: true })).sessions, [handle.id]);
+  await reaches(handle, "delayed");
+  const { sessions, confirmed, confirmedAt } = await client.erase({ labels, terminate: true });
+  assert.deepEqual([sessions, confirmed, confirmedAt instanceof Date], [[handle.id], true, true]);
+  await assert.rejects(handle.status(), rekindle.SessionErased);
+}
+
 async function debounce() {
   const options = { key: "burst", priority: -2, debounce: "1h" };
   const first = (await start("steps", "first", options)).handle;
@@ -120,4 +134,5 @@ async function debounce() {
 }
 
 await Promise.all([debounce(), history(), signals(), repair(), streams(), control()]);
+await erasure();
 console.log("ok");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
-use rekindle_sdk::client::{Client, Filter, Handle, Rewind, SessionInfo, StartOptions, Status};
+use rekindle_sdk::client::{Client, Erase, Filter, Handle, Rewind, SessionInfo, StartOptions, Status};
 use rekindle_sdk::{Error, ErrorKind, Result};
 use serde_json::{Value, json};
 
@@ -44,6 +44,7 @@ pub(crate) async fn check(directory: &str) -> Result {
     let sessions = Sessions { client: Client::from_env()?, directory };
     // Spawning shows that the futures of the client are `Send`.
     tokio::spawn(rejections(sessions.client.clone())).await??;
+    tokio::spawn(erasure(sessions.client.clone())).await??;
     results(&sessions).await?;
     control(&sessions).await?;
 
@@ -51,6 +52,20 @@ pub(crate) async fn check(directory: &str) -> Result {
     let ids = |filter| sessions.client.list(filter).map_ok(|info| info.id).try_collect::<Vec<_>>();
     assert_eq!(ids(all.clone()).await?.len(), 5);
     assert_eq!(ids(all.status(Status::Cancelled)).await?, ["client:cancel"]);
+    Ok(())
+}
+
+async fn erasure(client: Client) -> Result {
+    let options = StartOptions::default().label("tenant", "rust").delay(Duration::from_hours(1));
+    let handle = client.start_with(APP, &(), options).await?;
+    let tenant = Erase::default().label("tenant", "rust");
+    assert_eq!(kind(client.erase(Erase::default().terminate()).await), Some(ErrorKind::Invalid));
+    assert_eq!(kind(client.erase(tenant.clone()).await), Some(ErrorKind::SessionLives));
+    assert_eq!(client.erase(tenant.clone().terminate().dry_run()).await?.sessions, [handle.id()]);
+    assert_eq!(handle.status().await?.status, Status::Delayed);
+    let receipt = client.erase(tenant.terminate()).await?;
+    assert!(receipt.confirmed && receipt.sessions == [handle.id()], "{receipt:?}");
+    assert_eq!(kind(handle.status().await), Some(ErrorKind::SessionErased));
     Ok(())
 }
 

@@ -189,6 +189,27 @@ def test_each_request_has_its_own_permissions(dev, api, tokens):
     assert error(api.post("/apps/shop/sessions", headers={"Sec-Fetch-Site": "cross-site"})) == (403, "FORBIDDEN")
 
 
+def test_an_admin_erases_by_label(dev, api, tmp_path):
+    dev.cli("cluster", "token", "create", "eraser", tmp_path / "token", "--permission", "admin")
+    start(api, "forgotten", {}, labels={"tenant": "ada"}, delay_ms=3_600_000)
+    selection = {"labels": {"tenant": "ada"}, "terminate": True}
+    assert error(api.post("/erasures", json=selection)) == (403, "FORBIDDEN")
+    with connect(dev, {"Authorization": f"Bearer {(tmp_path / 'token').read_text().strip()}"}) as admin:
+        for body in ({}, {"labels": {}}, {"label": {"tenant": "ada"}}, {"labels": {"tenant": None}}):
+            assert error(admin.post("/erasures", json=body)) == (400, "INVALID")
+        assert error(admin.post("/erasures?dry_run=true", json=selection)) == (400, "INVALID")
+        assert error(admin.post("/erasures", json={"labels": {"tenant": "ada"}})) == (409, "SESSION_LIVES")
+        plan = admin.post("/erasures", json=selection | {"dry_run": True}).json()
+        assert api.get("/sessions/forgotten").json()["status"] == "delayed"
+        response = admin.post("/erasures", json=selection, params=WAIT)
+    receipt = response.json()
+    assert response.status_code == 200 and receipt["confirmed"] and receipt["sessions"] == plan["sessions"]
+    assert set(receipt) == set(api.get("/openapi.json").json()["components"]["schemas"]["Erasure"]["required"])
+    assert error(api.get("/sessions/forgotten")) == (409, "SESSION_ERASED")
+    (tmp_path / "receipt").write_text(response.text)
+    assert dev.json("session", "erase", "--from", tmp_path / "receipt")["sessions"] == receipt["sessions"]
+
+
 def test_the_openapi_document_matches_the_server(api):
     document = api.get("/openapi.json").json()
     assert document["openapi"].startswith("3.1")
@@ -197,6 +218,7 @@ def test_the_openapi_document_matches_the_server(api):
             url = path.format(app="none", id="none", token="none", schedule="none", action="pause")
             response = api.request(method, url)
             refusals = ("UNKNOWN_APP", "UNKNOWN_SESSION", "UNKNOWN_CALLBACK", "INVALID")
+            refusals = ("FORBIDDEN",) if path == "/erasures" else refusals
             assert response.is_success or error(response)[1] in refusals, path
     schemas = document["components"]["schemas"]
     table = api.get("/apps/shop/recovery-table").json()

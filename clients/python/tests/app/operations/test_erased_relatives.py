@@ -68,10 +68,9 @@ def test_earlier_runs_and_their_children_are_erased_unless_they_have_other_label
     (others, _), children = ids(client, "table@"), ids(client, "table:")
 
     erased, receipt = erase(cluster, "--label", "person=ivy")
-    # The first child's parent was replaced, so nothing shows whose it is.
-    assert set(ids(client, "table")) - erased == {others, *children[:2]}
-    assert set(receipt["copies"]) == {others, children[0]}
-    erase(cluster, children[0])
+    # The first child's parent was replaced, and the child has inherited its label.
+    assert set(ids(client, "table")) - erased == {others, children[1]}
+    assert set(receipt["copies"]) == {others}
     assert not found(cluster, "ivy") and found(cluster, "joe")
     assert erase(cluster, "table")[0] >= {others, children[1]}
     assert not found(cluster, "joe")
