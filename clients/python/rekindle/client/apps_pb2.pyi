@@ -25,6 +25,8 @@ class ScheduleAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     SCHEDULE_ACTION_RESUME: _ClassVar[ScheduleAction]
     SCHEDULE_ACTION_TRIGGER: _ClassVar[ScheduleAction]
     SCHEDULE_ACTION_BACKFILL: _ClassVar[ScheduleAction]
+    SCHEDULE_ACTION_DELETE: _ClassVar[ScheduleAction]
+    SCHEDULE_ACTION_RESUME_RESTORED: _ClassVar[ScheduleAction]
 
 class AppStatus(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -86,6 +88,8 @@ SCHEDULE_ACTION_PAUSE: ScheduleAction
 SCHEDULE_ACTION_RESUME: ScheduleAction
 SCHEDULE_ACTION_TRIGGER: ScheduleAction
 SCHEDULE_ACTION_BACKFILL: ScheduleAction
+SCHEDULE_ACTION_DELETE: ScheduleAction
+SCHEDULE_ACTION_RESUME_RESTORED: ScheduleAction
 APP_STATUS_UNSPECIFIED: AppStatus
 APP_STATUS_DELAYED: AppStatus
 APP_STATUS_QUEUED: AppStatus
@@ -362,7 +366,7 @@ class ListAppsReply(_message.Message):
     def __init__(self, apps: _Optional[_Iterable[_Union[AppInfo, _Mapping]]] = ...) -> None: ...
 
 class AppInfo(_message.Message):
-    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms", "sessions", "workflows", "limits", "workers", "releases", "versions")
+    __slots__ = ("name", "revisions", "active", "queued", "schedules", "client_schedules", "deleted", "max_concurrent", "queued_since_ms", "sessions", "workflows", "limits", "workers", "releases", "versions")
     class SessionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -375,6 +379,7 @@ class AppInfo(_message.Message):
     ACTIVE_FIELD_NUMBER: _ClassVar[int]
     QUEUED_FIELD_NUMBER: _ClassVar[int]
     SCHEDULES_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_SCHEDULES_FIELD_NUMBER: _ClassVar[int]
     DELETED_FIELD_NUMBER: _ClassVar[int]
     MAX_CONCURRENT_FIELD_NUMBER: _ClassVar[int]
     QUEUED_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
@@ -389,6 +394,7 @@ class AppInfo(_message.Message):
     active: int
     queued: int
     schedules: _containers.RepeatedCompositeFieldContainer[AppSchedule]
+    client_schedules: int
     deleted: bool
     max_concurrent: int
     queued_since_ms: int
@@ -398,7 +404,7 @@ class AppInfo(_message.Message):
     workers: _containers.RepeatedCompositeFieldContainer[AppWorker]
     releases: _containers.RepeatedCompositeFieldContainer[ServiceRelease]
     versions: _containers.RepeatedCompositeFieldContainer[AppVersion]
-    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ..., sessions: _Optional[_Mapping[str, int]] = ..., workflows: _Optional[_Iterable[_Union[AppWorkflow, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[AppLimit, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[AppWorker, _Mapping]]] = ..., releases: _Optional[_Iterable[_Union[ServiceRelease, _Mapping]]] = ..., versions: _Optional[_Iterable[_Union[AppVersion, _Mapping]]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., client_schedules: _Optional[int] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ..., sessions: _Optional[_Mapping[str, int]] = ..., workflows: _Optional[_Iterable[_Union[AppWorkflow, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[AppLimit, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[AppWorker, _Mapping]]] = ..., releases: _Optional[_Iterable[_Union[ServiceRelease, _Mapping]]] = ..., versions: _Optional[_Iterable[_Union[AppVersion, _Mapping]]] = ...) -> None: ...
 
 class AppVersion(_message.Message):
     __slots__ = ("name", "roles", "state", "share", "label")
@@ -546,20 +552,119 @@ class AppRevision(_message.Message):
     def __init__(self, number: _Optional[int] = ..., deployed_ms: _Optional[int] = ..., sessions: _Optional[int] = ..., protocol: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., workflows: _Optional[_Iterable[str]] = ..., version: _Optional[str] = ..., absent_roles: _Optional[_Iterable[str]] = ..., stranded: _Optional[int] = ...) -> None: ...
 
 class AppSchedule(_message.Message):
-    __slots__ = ("name", "cron", "timezone", "next_ms", "paused", "blocked_by")
+    __slots__ = ("name", "cron", "timezone", "next_ms", "paused", "blocked_by", "app", "workflow", "from_client", "input", "labels", "key", "allows_overlap", "max_late_ms", "skipped_late", "skipped_overlap", "blocked_reason")
+    class LabelsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     NAME_FIELD_NUMBER: _ClassVar[int]
     CRON_FIELD_NUMBER: _ClassVar[int]
     TIMEZONE_FIELD_NUMBER: _ClassVar[int]
     NEXT_MS_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
     BLOCKED_BY_FIELD_NUMBER: _ClassVar[int]
+    APP_FIELD_NUMBER: _ClassVar[int]
+    WORKFLOW_FIELD_NUMBER: _ClassVar[int]
+    FROM_CLIENT_FIELD_NUMBER: _ClassVar[int]
+    INPUT_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    ALLOWS_OVERLAP_FIELD_NUMBER: _ClassVar[int]
+    MAX_LATE_MS_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_LATE_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_OVERLAP_FIELD_NUMBER: _ClassVar[int]
+    BLOCKED_REASON_FIELD_NUMBER: _ClassVar[int]
     name: str
     cron: str
     timezone: str
     next_ms: int
     paused: bool
     blocked_by: AppSession
-    def __init__(self, name: _Optional[str] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., next_ms: _Optional[int] = ..., paused: _Optional[bool] = ..., blocked_by: _Optional[_Union[AppSession, _Mapping]] = ...) -> None: ...
+    app: str
+    workflow: str
+    from_client: bool
+    input: Payload
+    labels: _containers.ScalarMap[str, str]
+    key: str
+    allows_overlap: bool
+    max_late_ms: int
+    skipped_late: int
+    skipped_overlap: int
+    blocked_reason: str
+    def __init__(self, name: _Optional[str] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., next_ms: _Optional[int] = ..., paused: _Optional[bool] = ..., blocked_by: _Optional[_Union[AppSession, _Mapping]] = ..., app: _Optional[str] = ..., workflow: _Optional[str] = ..., from_client: _Optional[bool] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., labels: _Optional[_Mapping[str, str]] = ..., key: _Optional[str] = ..., allows_overlap: _Optional[bool] = ..., max_late_ms: _Optional[int] = ..., skipped_late: _Optional[int] = ..., skipped_overlap: _Optional[int] = ..., blocked_reason: _Optional[str] = ...) -> None: ...
+
+class SetScheduleRequest(_message.Message):
+    __slots__ = ("request_id", "app", "name", "cron", "timezone", "input", "labels", "key", "allows_overlap", "max_late_ms")
+    class LabelsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    APP_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    CRON_FIELD_NUMBER: _ClassVar[int]
+    TIMEZONE_FIELD_NUMBER: _ClassVar[int]
+    INPUT_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    ALLOWS_OVERLAP_FIELD_NUMBER: _ClassVar[int]
+    MAX_LATE_MS_FIELD_NUMBER: _ClassVar[int]
+    request_id: bytes
+    app: str
+    name: str
+    cron: str
+    timezone: str
+    input: Payload
+    labels: _containers.ScalarMap[str, str]
+    key: str
+    allows_overlap: bool
+    max_late_ms: int
+    def __init__(self, request_id: _Optional[bytes] = ..., app: _Optional[str] = ..., name: _Optional[str] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., labels: _Optional[_Mapping[str, str]] = ..., key: _Optional[str] = ..., allows_overlap: _Optional[bool] = ..., max_late_ms: _Optional[int] = ...) -> None: ...
+
+class SetScheduleReply(_message.Message):
+    __slots__ = ("schedule", "created", "warnings")
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    CREATED_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    schedule: AppSchedule
+    created: bool
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, schedule: _Optional[_Union[AppSchedule, _Mapping]] = ..., created: _Optional[bool] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class ListSchedulesRequest(_message.Message):
+    __slots__ = ("app", "name", "labels", "limit", "page_token")
+    class LabelsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    APP_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    name: str
+    labels: _containers.ScalarMap[str, str]
+    limit: int
+    page_token: str
+    def __init__(self, app: _Optional[str] = ..., name: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+
+class ListSchedulesReply(_message.Message):
+    __slots__ = ("schedules", "next_page_token")
+    SCHEDULES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    schedules: _containers.RepeatedCompositeFieldContainer[AppSchedule]
+    next_page_token: str
+    def __init__(self, schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class AppScheduleRequest(_message.Message):
     __slots__ = ("request_id", "app", "schedule", "action", "from_ms", "to_ms", "dry_run")
@@ -580,14 +685,16 @@ class AppScheduleRequest(_message.Message):
     def __init__(self, request_id: _Optional[bytes] = ..., app: _Optional[str] = ..., schedule: _Optional[str] = ..., action: _Optional[_Union[ScheduleAction, str]] = ..., from_ms: _Optional[int] = ..., to_ms: _Optional[int] = ..., dry_run: _Optional[bool] = ...) -> None: ...
 
 class AppScheduleReply(_message.Message):
-    __slots__ = ("schedule", "sessions", "next_ms")
+    __slots__ = ("schedule", "sessions", "next_ms", "deleted")
     SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
     NEXT_MS_FIELD_NUMBER: _ClassVar[int]
+    DELETED_FIELD_NUMBER: _ClassVar[int]
     schedule: str
     sessions: _containers.RepeatedCompositeFieldContainer[ScheduledSession]
     next_ms: int
-    def __init__(self, schedule: _Optional[str] = ..., sessions: _Optional[_Iterable[_Union[ScheduledSession, _Mapping]]] = ..., next_ms: _Optional[int] = ...) -> None: ...
+    deleted: bool
+    def __init__(self, schedule: _Optional[str] = ..., sessions: _Optional[_Iterable[_Union[ScheduledSession, _Mapping]]] = ..., next_ms: _Optional[int] = ..., deleted: _Optional[bool] = ...) -> None: ...
 
 class ScheduledSession(_message.Message):
     __slots__ = ("id", "created")
