@@ -158,7 +158,7 @@ pub(crate) enum Command {
     /// Manage deployed apps
     #[command(subcommand)]
     App(apps::App),
-    /// List, pause, trigger and backfill the schedules of apps
+    /// Set, list, pause, trigger and backfill the schedules of apps
     #[command(subcommand)]
     Schedule(schedules::Schedule),
     /// Check a protocol as the runtime does; for an app, also compare the code of its Python roles with it

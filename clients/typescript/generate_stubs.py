@@ -18,6 +18,7 @@ OUTPUT = HERE / "src" / "client" / "apps_pb.ts"
 PROTO = "rekindle/v1/apps.proto"
 METHODS = ("Start", "Get", "Wait", "List", "Signal", "Send", "Ask", "Query", "Control", "Rewind", "Repair", "Resolve", "Erase")
 OPERATING = ("SetLimit",)
+SCHEDULES = ("SetSchedule", "ListSchedules", "ControlSchedule")
 SERVING = ("RegisterWorker", "LocateAgents", "AttendRun")
 STREAMS = ("Outputs", "Stream", "Logs")
 SCALARS = {

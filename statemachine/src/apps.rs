@@ -113,7 +113,12 @@ pub mod saved {
 }
 
 pub mod schedules {
-    pub use crate::apps::model::{ScheduleAction, ScheduleControl};
+    pub use crate::apps::model::{
+        ClientSchedule, ScheduleAction, ScheduleControl, ScheduleRow, ScheduleTable, SkippedTicks,
+    };
+    pub use crate::apps::rules::lifecycle::client_schedules::check_set;
+    pub use crate::apps::rules::lifecycle::schedules::capacity;
+    pub use crate::apps::state::schedules::ScheduleRef;
 }
 
 pub mod session {

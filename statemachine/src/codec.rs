@@ -17,6 +17,7 @@ mod notices;
 mod offloaded;
 mod old_entries;
 mod permits;
+mod schedules;
 mod v1;
 mod v2;
 mod v3;

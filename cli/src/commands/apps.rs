@@ -79,6 +79,7 @@ fn table(apps: &[v1::AppInfo]) -> String {
     let rows = apps.iter().map(|app| {
         let latest = app.revisions.last().filter(|_| !app.deleted);
         let times = app.schedules.iter().map(|it| format!("{} (next {})", it.cron, schedules::next(it)));
+        let times = times.chain((app.client_schedules > 0).then(|| format!("{} from clients", app.client_schedules)));
         vec![
             app.name.clone(),
             latest.map_or_else(|| "deleted".to_owned(), |latest| latest.number.to_string()),

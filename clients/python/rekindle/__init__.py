@@ -88,6 +88,7 @@ _LAZY = {
     "MapResult": ".mapping",
     "Handle": ".client.sync",
     "Question": ".client.models",
+    "ScheduleInfo": ".client.schedules",
     "SessionInfo": ".client.models",
     "Status": ".client.models",
     "StreamEvent": ".client.models",
@@ -99,6 +100,7 @@ if TYPE_CHECKING:
     from .client.aio import AsyncClient, AsyncHandle
     from .client.erasures import Erasure
     from .client.models import Question, SessionInfo, Status, StreamEvent
+    from .client.schedules import ScheduleInfo
     from .client.sync import Client, Handle
     from .mapping import DeadLetter, MapResult
     from .tables.reading import read_csv
@@ -159,6 +161,7 @@ __all__ = [
     "Request",
     "Retry",
     "RetryAfter",
+    "ScheduleInfo",
     "SessionCancelled",
     "SessionEnded",
     "SessionErased",

@@ -440,6 +440,7 @@ class App:
         overlap: Literal["skip", "allow"] = "skip",
         name: str | None = None,
         workflow: Workflow | App | str | None = None,
+        max_late: Duration | None = None,
     ) -> None:
         """Starts a session at each tick.
 
@@ -450,16 +451,18 @@ class App:
             overlap: Whether to skip a tick while the previous session has not finished.
             name: Identifies the schedule across revisions. Default: its position.
             workflow: The workflow to start, if the app has several.
+            max_late: Skips a tick that has not begun to run within this time, which is at least 1 s.
         """
         if self.parent is not None:
-            return self.parent.schedule(cron, timezone=timezone, input=input, overlap=overlap, name=name, workflow=self)
+            return self.parent.schedule(cron, timezone=timezone, input=input, overlap=overlap, name=name, workflow=self, max_late=max_late)
         if overlap not in ("skip", "allow"):
             raise AppError(f'schedule {cron!r}: `overlap` must be "skip" or "allow", but is {overlap!r}')
         content_type, body = codecs.plain.encode_text(input)
         if content_type not in ("", codecs.JSON):
             raise AppError(f"schedule {cron!r}: the input must be JSON, without bytes, arrays or non-finite numbers")
         value = json.loads(body) if body else None
-        schedule = _present(cron=cron, timezone=str(timezone), input=value, overlap=overlap)
+        max_late_ms = None if max_late is None else milliseconds(max_late, "max_late")
+        schedule = _present(cron=cron, timezone=str(timezone), input=value, overlap=overlap, max_late_ms=max_late_ms)
         if workflow is not None and workflow is not self:
             target = getattr(workflows.definition(workflow), "name", workflow)
             if not isinstance(target, str):

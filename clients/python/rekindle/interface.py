@@ -39,8 +39,11 @@ def _describe_workflow(workflow: App) -> dict[str, Any]:
     for role in workflow.roles.values():
         if role.input_parameter is not None:
             has_default = role.input_parameter.default is not inspect.Parameter.empty
-            schema = json_schema(Any if role.input_type is None else role.input_type)
-            return {"description": description, "input": schema, "has_default": has_default}
+            annotation = Any if role.input_type is None else role.input_type
+            described = {"description": description, "input": json_schema(annotation), "has_default": has_default}
+            # The leader checks the input of a client's schedule, and must not refuse one that the decoder converts.
+            accepted = json_schema(annotation, is_complete=True)
+            return described if accepted == described["input"] else described | {"accepts": accepted}
     return {"description": description, "input": None}
 
 

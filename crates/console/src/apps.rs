@@ -15,6 +15,7 @@ pub mod payload;
 pub mod python;
 pub mod recovery_table;
 pub mod rollbacks;
+pub mod schedules;
 pub mod snapshot;
 pub mod target;
 pub mod timeline;

@@ -39,6 +39,8 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/apps/{app}/recovery-table", get(show_recovery_table))
         .route("/apps/{app}/schemas", get(show_schemas))
         .route("/apps/{app}/sessions", post(sessions::start))
+        .route("/apps/{app}/schedules", get(schedules::list))
+        .route("/apps/{app}/schedules/{schedule}", get(schedules::show).put(schedules::set).delete(schedules::delete))
         .route("/apps/{app}/schedules/{schedule}/{action}", post(schedules::control))
         .route("/erasures", post(erasures::erase))
         .route("/sessions", get(sessions::list))

@@ -76,6 +76,7 @@ files! {
     "/apps/feeds.js" SCRIPT "apps/feeds.js";
     "/apps/graph.js" SCRIPT "apps/graph.js";
     "/apps/overview.js" SCRIPT "apps/overview.js";
+    "/apps/schedules.js" SCRIPT "apps/schedules.js";
     "/apps/parts.js" SCRIPT "apps/parts.js";
     "/apps/rollbacks.js" SCRIPT "apps/rollbacks.js";
     "/apps/search.js" SCRIPT "apps/search.js";

@@ -119,6 +119,19 @@ impl Client {
         Ok(self.persist(request).await?.1)
     }
 
+    pub async fn set_schedule(&self, mut request: v1::SetScheduleRequest) -> Result<v1::SetScheduleReply, ClientError> {
+        fill(&mut request.request_id);
+        self.call_apps(Some(new_request_id()), request, rpc!(set_schedule)).await
+    }
+
+    /// One page of schedules.
+    pub async fn list_schedules(
+        &self,
+        request: v1::ListSchedulesRequest,
+    ) -> Result<v1::ListSchedulesReply, ClientError> {
+        self.call_apps(None, request, rpc!(list_schedules)).await
+    }
+
     pub async fn list_apps(&self) -> Result<Vec<v1::AppInfo>, ClientError> {
         Ok(self.call_apps(None, v1::ListAppsRequest {}, rpc!(list_apps)).await?.apps)
     }

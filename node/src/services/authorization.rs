@@ -138,6 +138,11 @@ fn erased(request: &v1::EraseSessionsRequest) -> Resource<'static> {
     Resource::Other(ids.join(", ").into())
 }
 
+/// A schedule, for the audit log. The handler checks access to it, which depends on its owner.
+pub(super) fn scheduled<'a>(app: &'a str, name: &str) -> Resource<'a> {
+    if name.is_empty() { named(app) } else { Resource::Other(format!("{app}:{name}").into()) }
+}
+
 fn numbered(node: u64) -> Resource<'static> {
     Resource::Other(node.to_string().into())
 }
@@ -154,6 +159,8 @@ asked! {
     Operate SaveSessionRequest Some("checkpoint a session"), |asked| Resource::Session(&asked.session);
     Read ListAppsRequest None, |_asked| named("apps");
     Read AppListRequest None, |_asked| named("sessions");
+    Read ListSchedulesRequest None, |_asked| named("schedules");
+    Operate SetScheduleRequest Some("set a schedule"), |asked| scheduled(&asked.app, &asked.name);
     Read AppRecoveryTableRequest None, |asked| Resource::App(&asked.app);
     Read AppInterfaceRequest None, |asked| Resource::App(&asked.app);
     Read AppGetRequest None, |asked| Resource::Session(&asked.id);
@@ -474,6 +481,12 @@ impl Caller {
     pub(crate) fn check_app_access(&self, app: &str) -> Result<(), RequestError> {
         let access = self.access()?;
         self.require(&access, access.manages(app), app)
+    }
+
+    /// Checks that the caller may start the sessions of a workflow whose ids begin with `prefix`.
+    pub(crate) fn check_series_access(&self, workflow: (&str, &str), prefix: &str) -> Result<(), RequestError> {
+        let access = self.access()?;
+        self.require(&access, access.covers_app_session(workflow, prefix), prefix)
     }
 
     /// Fails if the caller's token cannot read values.

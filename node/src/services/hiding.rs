@@ -21,7 +21,7 @@ use tonic::codegen::http::HeaderMap;
 /// None of them runs code that the caller supplies, or exports a session.
 const METHODS: &str = "
     GetStatus GetMetrics GetAgent ListSessions FindSession WatchSessions
-    RestartRole MoveRole
+    RestartRole MoveRole SetSchedule ListSchedules
     ListApps Release Interface RecoveryTable Allowed ControlSchedule Get Wait Watch Timeline List Outputs Stream Logs Query
     SetLimit Start Signal Send Control Rewind Repair Resolve";
 
@@ -54,7 +54,12 @@ const FIELDS: &str = "
     AppLimit name concurrent rate period_ms held waiting override_count
     AppRevision number deployed_ms sessions protocol roles workflows version absent_roles stranded
     AppSchedule name cron timezone next_ms paused blocked_by
-    AppScheduleReply schedule sessions next_ms
+    AppSchedule app workflow from_client labels allows_overlap max_late_ms skipped_late skipped_overlap blocked_reason
+    AppSchedule.LabelsEntry key
+    AppInfo client_schedules
+    SetScheduleReply schedule created warnings
+    ListSchedulesReply schedules next_page_token
+    AppScheduleReply schedule sessions next_ms deleted
     ScheduledSession id created
     AppRecoveryTable app revision stored rows
     AppRecoveryRow workflow role state resumes untouched stays_down
@@ -117,7 +122,7 @@ pub(super) fn allows(path: &str) -> bool {
 }
 
 /// Refuses a search by a hidden label, with which a caller could test guesses.
-pub(super) fn check_search(labels: impl IntoIterator<Item = impl AsRef<str>>) -> Result<(), RequestError> {
+pub(crate) fn check_search(labels: impl IntoIterator<Item = impl AsRef<str>>) -> Result<(), RequestError> {
     if labels.into_iter().all(|name| CLUSTER_LABELS.contains(&name.as_ref())) {
         return Ok(());
     }

@@ -8,7 +8,7 @@ pub(crate) mod authorization;
 mod changes;
 pub(crate) mod cluster;
 mod dispatch;
-mod hiding;
+pub(crate) mod hiding;
 mod redaction;
 pub(crate) mod reflection;
 pub(crate) mod relay;

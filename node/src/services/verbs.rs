@@ -5,7 +5,7 @@ use rekindle_proto::v1::{self, AppAction, ScheduleAction};
 use rekindle_statemachine::access::Permission;
 use rekindle_statemachine::command::Duty;
 
-use super::authorization::{ClientRequest, Resource};
+use super::authorization::{ClientRequest, Resource, scheduled};
 
 /// More names do not fit in a line of the audit log.
 const AUDITED_NAMES: usize = 32;
@@ -132,12 +132,14 @@ impl ClientRequest for v1::AppScheduleRequest {
             ScheduleAction::Trigger => "trigger a schedule",
             ScheduleAction::Backfill if self.dry_run => "plan a backfill",
             ScheduleAction::Backfill => "backfill a schedule",
+            ScheduleAction::Delete => "delete a schedule",
+            ScheduleAction::ResumeRestored => "resume the schedules that a restore has paused",
             ScheduleAction::Unspecified => "control a schedule",
         })
     }
 
     fn resource(&self) -> Resource<'_> {
-        Resource::App(&self.app)
+        scheduled(&self.app, &self.schedule)
     }
 }
 

@@ -186,6 +186,9 @@ impl Replica {
             }
             self.apps.deliver(index, state.apps(), applied.app_effects, |summary| self.metrics.app_finished(summary));
         }
+        if matches!(entry.command, Command::App(AppCommand::Schedule(_))) {
+            self.apps.work.notify_one();
+        }
         if !app_events.is_empty() {
             self.journal.send_modify(|journal| journal.note(index, app_events));
         }

@@ -46,11 +46,12 @@ pub use self::lineage::Original;
 pub use self::payload::{JSON, Payload, truncated};
 pub(crate) use self::payload::{read_bytes, write_bytes};
 pub use self::report::{Record, Release, Report, StopNote};
-pub(crate) use self::revision::PAUSED;
 pub use self::revision::resources::Resources;
 pub use self::revision::roles::{Hosting, ProtocolSource, RoleSettings};
 pub use self::revision::rollout::{Rollout, VersionRelease};
-pub use self::revision::{App, Code, LastTick, Policy, Revision, RevisionId, RevisionSpec, Schedule, Workflow};
+pub(crate) use self::revision::schedules::PAUSED;
+pub use self::revision::schedules::{ClientSchedule, ScheduleRow, ScheduleTable, SkippedTicks};
+pub use self::revision::{App, Code, Policy, Revision, RevisionId, RevisionSpec, Schedule, Workflow};
 pub(crate) use self::rollback::HeldReply;
 pub use self::rollback::{
     AffectedStep, Arrow, Change, Cut, Origin, Reason, RepairOptions, Resolution, Rewind, RewindOptions, Rollback,

@@ -7,6 +7,7 @@ pub(crate) mod handles;
 pub(crate) mod index;
 pub(crate) mod keys;
 pub(crate) mod networks;
+pub(crate) mod schedules;
 pub(crate) mod slots;
 
 use std::cmp::Reverse;

@@ -167,6 +167,8 @@ pub enum Feature {
     CheckpointRequests,
     /// A version can be a canary or be withdrawn, a start can choose one, and code without a version is ordered by its digest.
     Releases,
+    /// Clients can set schedules. A schedule can bound its lateness, a full queue delays its tick, and a session knows its tick's time.
+    ClientSchedules,
 }
 
 impl Feature {
@@ -233,6 +235,7 @@ impl Feature {
             | Feature::LimitOverrides
             | Feature::CheckpointRequests
             | Feature::Releases
+            | Feature::ClientSchedules
             | Feature::UntakenResults => Level(12),
         }
     }

@@ -10,9 +10,9 @@ use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::interactions::permits::PermitChange;
 use crate::apps::model::revision::attached::Service;
 use crate::apps::model::{
-    Action, Activity, App, AppCommand, AppSession, Change, ChildRequest, Children, Death, Decision, Event, Fate, Form,
-    LastTick, Lifecycle, Move, Note, Past, Placement, Record, Recovery, ReplayNote, RevisionSpec, Rewind, RoleSettings,
-    Rollback, Saved, Signals, Start, Workflow, read_bytes, write_bytes,
+    Action, Activity, AppCommand, AppSession, Change, ChildRequest, Children, Death, Decision, Event, Fate, Form,
+    Lifecycle, Move, Note, Past, Placement, Record, Recovery, ReplayNote, RevisionSpec, Rewind, RoleSettings, Rollback,
+    Saved, Signals, Start, Workflow, read_bytes, write_bytes,
 };
 use crate::apps::views::directive::Assignment;
 use crate::cluster::features::Feature;
@@ -40,7 +40,7 @@ layout! {
 layout! {
     Start: app, id, input, timeout_ms, delay_ms, labels, seed, host, network;
     extension: signal, reuses_finished, trace, flow, debounce, apps, pin if is_set, sessions if is_set,
-        choice if is_set;
+        scheduled_at if is_set, choice if is_set;
 }
 
 layout! {
@@ -65,14 +65,15 @@ layout! {
     extension: level, stable_keys, follows_eviction, rollbacks, workflow, public_url, trace, reruns if is_set,
         waits if is_set, binding if is_set, deaths if is_set, grants if is_set, holds_key if is_set,
         labels if is_set,
-        deadline if is_set, priority if is_set;
+        deadline if is_set, priority if is_set, scheduled_at if is_set;
 }
 
 layout! {
     Saved: app, network, seed, input, started, roles, timers, signals, signalled, steps, past_steps, version, external;
     extension: stable_keys, rollbacks, workflow, inbox, flow, apps, earlier if is_set, keeps_blobs if is_set,
         labels if is_set,
-        starts_fork if is_set, provenance if is_set, sessions if is_set, has_unchecked_past if is_set;
+        starts_fork if is_set, provenance if is_set, sessions if is_set, scheduled_at if is_set,
+        has_unchecked_past if is_set;
 }
 
 layout! {
@@ -130,24 +131,6 @@ impl<'de> Deserialize<'de> for Recovery {
     }
 }
 
-/// The extension of a schedule's state is in its name.
-impl Serialize for App {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let App { latest, deployed, max_concurrent, ticks } = self;
-        let ticks = ticks.iter().map(|(name, last)| (Head(name.as_str(), last.series.as_ref()), last.at, last.session));
-        (latest, deployed, max_concurrent, ticks.collect::<Vec<_>>()).serialize(to)
-    }
-}
-
-impl<'de> Deserialize<'de> for App {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let (latest, deployed, max_concurrent, ticks) =
-            <(_, _, _, Vec<(Head<String, String>, _, _)>)>::deserialize(from)?;
-        let ticks = ticks.into_iter().map(|(Head(name, series), at, session)| (name, LastTick { at, session, series }));
-        Ok(App { latest, deployed, max_concurrent, ticks: ticks.collect() })
-    }
-}
-
 /// A workflow keeps its postcard encoding inside an extension.
 impl Serialize for Workflow {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
@@ -175,6 +158,7 @@ const LEVEL_12: &[(Feature, Uses)] = &[
     (Feature::Inheritance, AppCommand::uses_inheritance),
     (Feature::CheckpointRequests, AppCommand::uses_checkpoint_requests),
     (Feature::Releases, AppCommand::uses_releases),
+    (Feature::ClientSchedules, AppCommand::uses_client_schedules),
     (Feature::SeveralLimits, AppCommand::uses_several_limits),
     (Feature::LimitOverrides, |command| matches!(command, AppCommand::OverrideLimit(_))),
 ];

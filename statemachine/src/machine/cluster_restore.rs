@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::apps::model::provenance::PAUSED_BY_RESTORE_LABEL;
 use crate::apps::model::{Action, AppCommand, AppEffect, ScheduleAction, ScheduleControl, SessionHead};
-use crate::apps::rules::lifecycle::postponement;
+use crate::apps::rules::lifecycle::{client_schedules, postponement};
 use crate::apps::rules::operations;
 use crate::deployment::rules::pause;
 use crate::ids::{AgentId, NodeId, SessionSecret};
@@ -19,6 +19,7 @@ const PAUSE_REASON: &str = "restored from a backup: it may have got further sinc
 
 impl StateMachine {
     /// Pauses every session and schedule of a state from the time `saved_at`. Returns the apps and names of the schedules that had no pause.
+    /// The empty name stands for all those of clients in an app, which [`ScheduleAction::ResumeRestored`] resumes.
     ///
     /// It applies no entry, so it works at every feature level: all of them can store these pauses.
     pub fn pause_everything(&mut self, by: NodeId, saved_at: &str) -> Result<Vec<(String, String)>, Rejection> {
@@ -28,12 +29,18 @@ impl StateMachine {
             self.on(meta, id, |ctx, session| pause::by_operator(ctx, session, PAUSE_REASON, &mut Vec::new()))?;
         }
         for (name, app) in apps.apps() {
-            for (schedule, _) in app.ticks.iter().filter(|(_, last)| !last.is_paused()) {
+            let mut names = BTreeSet::new();
+            for (schedule, row) in app.schedules.rows_from("").filter(|(_, row)| !row.is_paused()) {
                 let control =
                     ScheduleControl { app: name.clone(), schedule: schedule.clone(), action: ScheduleAction::Pause };
                 self.apply_to_apps(0, &AppCommand::Schedule(Box::new(control)))?;
-                schedules.push((name.clone(), schedule.clone()));
+                if row.client.is_some() {
+                    let table = client_schedules::table(&mut self.state.apps, name).map_err(Rejection::App)?;
+                    table.change(schedule, |row| row.is_paused_by_restore = true);
+                }
+                names.insert(if row.client.is_some() { "" } else { schedule.as_str() });
             }
+            schedules.extend(names.into_iter().map(|schedule| (name.clone(), schedule.to_owned())));
         }
         // Resuming the others would also accept whatever their own pauses ask.
         let label = |session: &mut SessionHead| {

@@ -6,6 +6,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use serde::de::{MapAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -46,6 +47,16 @@ impl<K: Ord, V> SharedMap<K, V> {
         K: Clone,
     {
         self.0.range(key.clone()..).inspect(|_| cost::count_access())
+    }
+
+    /// The keys that only one of the maps has, or whose values differ. It skips the nodes that the maps share.
+    pub(crate) fn differing_keys<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a K>
+    where
+        V: PartialEq,
+    {
+        self.0.diff(&other.0).map(|item| match item {
+            DiffItem::Add(key, _) | DiffItem::Remove(key, _) | DiffItem::Update { new: (key, _), .. } => key,
+        })
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
@@ -190,6 +201,10 @@ mod tests {
                 if key % 8 == 0 {
                     prop_assert_eq!(map.pop_first(), known.pop_first());
                 }
+            }
+            if let Some((earlier, before)) = &clone {
+                let changed: Vec<u16> = (0..200).filter(|key| before.get(key) != known.get(key)).collect();
+                prop_assert_eq!(map.differing_keys(earlier).copied().collect::<Vec<_>>(), changed);
             }
             for (map, known) in clone.into_iter().chain([(map, known)]) {
                 prop_assert!(map.iter().eq(known.iter()));

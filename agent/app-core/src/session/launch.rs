@@ -28,6 +28,7 @@ pub(super) struct Identity {
     pub(super) started: EntryTime,
     pub(super) trace: Option<TraceContext>,
     pub(super) priority: Option<i32>,
+    pub(super) scheduled_at: Option<EntryTime>,
     pub(super) labels: Option<Labels>,
 }
 
@@ -143,6 +144,7 @@ fn ledger(
     Box::new(LedgerInfo {
         extended: true,
         priority: identity.priority,
+        scheduled_at: identity.scheduled_at.map(|time| time.0),
         labels: identity.labels.clone(),
         remaining_ms: env.remaining_ms(),
         stops: true,

@@ -108,6 +108,7 @@ impl Session {
         let (stable_keys, public_url) = (assignment.stable_keys, assignment.public_url);
         let identity = Identity {
             priority: assignment.priority,
+            scheduled_at: assignment.scheduled_at,
             labels: assignment.labels,
             level: assignment.level,
             seed,

@@ -109,7 +109,7 @@ fn a_delay_ends_no_earlier_than_asked() {
 #[test]
 fn a_tick_starts_one_session_and_skips_while_the_last_one_runs() {
     let (name, cron, timezone) = ("nightly".to_owned(), "0 3 * * *".to_owned(), "UTC".to_owned());
-    let schedule = Schedule { name, cron, timezone, input: Payload::default(), overlap: false };
+    let schedule = Schedule { name, cron, timezone, input: Payload::default(), overlap: false, max_late_ms: None };
     let mut cluster = Cluster::with(RevisionSpec { schedules: vec![schedule], ..spec() });
     let deployed = cluster.now.0;
     let tick = |cluster: &mut Cluster, after: u64, name: &str| {

@@ -72,6 +72,9 @@ pub struct LedgerInfo {
     /// That of the session.
     #[serde(skip_serializing_if = "is_default")]
     pub priority: Option<i32>,
+    /// The time of the tick for which a schedule has started the session.
+    #[serde(skip_serializing_if = "is_default")]
+    pub scheduled_at: Option<u64>,
     /// Those with which the session started. A `call` may have `labels` and a `fair_key` only if this is set.
     #[serde(skip_serializing_if = "is_default")]
     pub labels: Option<BTreeMap<String, String>>,

@@ -2,27 +2,47 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
-use rekindle_console::apps::views::{Summary, status_name};
+use anyhow::{Context, Result, ensure};
+use rekindle_console::apps::millis;
+use rekindle_console::apps::schedules::{View, owner};
+use rekindle_console::apps::views::status_name;
 use rekindle_console::terminal::output::{Output, columns, shown};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1::{self, ScheduleAction};
 use rekindle_rpc::Client;
-use rekindle_statemachine::apps::revision::unknown_app;
+use serde::Serialize;
 use serde_json::json;
 
-use super::text;
+use super::{read_payload, text};
 use crate::args::Global;
-use crate::args::schedules::{Named, Schedule};
+use crate::args::schedules::{Named, Schedule, Set};
 use crate::commands::{block_on, client};
 
 pub(crate) fn run(command: &Schedule, global: &Global, output: &Output) -> Result<ExitCode> {
     block_on(async {
         let client = client(global)?;
         match command {
-            Schedule::List { app } => list(&client, app.as_deref(), output).await,
+            Schedule::List { app, label } => {
+                let app = app.clone().unwrap_or_default();
+                let labels = label.iter().cloned().collect();
+                list(&client, v1::ListSchedulesRequest { app, labels, limit: 1_000, ..Default::default() }, output)
+                    .await
+            }
+            Schedule::Set(args) => set(&client, args, output).await,
+            Schedule::Delete { app, schedule } => {
+                let named = Named { app: app.clone(), schedule: Some(schedule.clone()) };
+                let reply = client.control_schedule(request(&named, ScheduleAction::Delete)).await?;
+                ensure!(reply.deleted, "app `{}` has no schedule `{}`", shown(app), shown(schedule));
+                let value = json!({"app": app, "schedule": schedule});
+                output.value(&value, |_| format!("schedule {} of app {} is deleted", shown(schedule), shown(app)))
+            }
             Schedule::Pause(named) => set_paused(&client, named, true, output).await,
-            Schedule::Resume(named) => set_paused(&client, named, false, output).await,
+            Schedule::Resume { named, restored: false } => set_paused(&client, named, false, output).await,
+            Schedule::Resume { named, restored: true } => {
+                client.control_schedule(request(named, ScheduleAction::ResumeRestored)).await?;
+                let value = json!({"app": named.app, "schedule": null, "paused": false});
+                output.value(&value, |_| format!("the restored schedules of app {} are resumed", shown(&named.app)))
+            }
             Schedule::Trigger(named) => {
                 let reply = client.control_schedule(request(named, ScheduleAction::Trigger)).await?;
                 let id = &reply.sessions.first().context("the cluster started no session")?.id;
@@ -45,29 +65,54 @@ fn request(named: &Named, action: ScheduleAction) -> v1::AppScheduleRequest {
     v1::AppScheduleRequest { app, schedule, action: action.into(), ..Default::default() }
 }
 
-async fn list(client: &Client, only: Option<&str>, output: &Output) -> Result<()> {
-    let mut apps = client.list_apps().await?;
-    apps.retain(|app| only.is_none_or(|name| name == app.name));
-    if let Some(name) = only.filter(|_| apps.is_empty()) {
-        return Err(unknown_app(name).into());
-    }
-    let schedules = || apps.iter().flat_map(|app| app.schedules.iter().map(|schedule| (&app.name, schedule)));
-    let value = |(app, it): (&String, &v1::AppSchedule)| {
-        let next_ms = Some(it.next_ms).filter(|ms| *ms > 0);
-        json!({
-            "app": app, "name": it.name, "cron": it.cron, "timezone": it.timezone, "paused": it.paused, "next_ms": next_ms,
-            "blocked_by": it.blocked_by.as_ref().map(Summary::of),
-        })
+async fn set(client: &Client, args: &Set, output: &Output) -> Result<()> {
+    let request = v1::SetScheduleRequest {
+        request_id: Vec::new(),
+        app: args.app.clone(),
+        name: args.schedule.clone(),
+        cron: args.cron.clone(),
+        timezone: args.timezone.clone(),
+        input: read_payload("--input", args.input.as_deref())?,
+        labels: args.label.iter().cloned().collect(),
+        key: args.key.clone().unwrap_or_default(),
+        allows_overlap: args.overlap == "allow",
+        max_late_ms: args.max_late.map(millis),
     };
-    output.value(&json!({"schedules": schedules().map(value).collect::<Vec<_>>()}), |_| {
-        let mut rows = vec![["APP", "SCHEDULE", "CRON", "TIME ZONE", "NEXT"].map(str::to_owned).to_vec()];
-        rows.extend(
-            schedules()
-                .map(|(app, it)| vec![app.clone(), it.name.clone(), it.cron.clone(), it.timezone.clone(), next(it)]),
-        );
-        if rows.len() == 1 { "no schedules".to_owned() } else { columns(&rows) }
+    let reply = client.set_schedule(request).await?;
+    for warning in &reply.warnings {
+        say(&format!("warning: {warning}"));
+    }
+    let schedule = reply.schedule.unwrap_or_default();
+    let done = if reply.created { "created" } else { "replaced" };
+    output.value(&View::of(&schedule), |_| {
+        format!("schedule {} of app {} is {done}; next: {}", schedule.name, schedule.app, next(&schedule))
+    })
+}
+
+async fn list(client: &Client, mut request: v1::ListSchedulesRequest, output: &Output) -> Result<()> {
+    #[derive(Serialize)]
+    struct Listed<'a> {
+        schedules: Vec<View<'a>>,
+    }
+    let mut schedules = Vec::new();
+    loop {
+        let page = client.list_schedules(request.clone()).await?;
+        schedules.extend(page.schedules);
+        if page.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token = page.next_page_token;
+    }
+    let row = |it: &v1::AppSchedule| {
+        let skipped = (it.skipped_late + it.skipped_overlap).to_string();
+        [it.app.as_str(), &it.name, &it.cron, &it.timezone, &next(it), owner(it), &skipped].map(shown)
+    };
+    output.value(&Listed { schedules: schedules.iter().map(View::of).collect() }, |_| {
+        let headings = ["APP", "SCHEDULE", "CRON", "TIME ZONE", "NEXT", "OWNER", "SKIPPED"].map(str::to_owned);
+        let rows: Vec<_> = std::iter::once(headings).chain(schedules.iter().map(row)).map(Vec::from).collect();
+        if schedules.is_empty() { "no schedules".to_owned() } else { columns(&rows) }
     })?;
-    if output.is_text() && schedules().any(|(_, schedule)| schedule.blocked_by.is_some()) {
+    if output.is_text() && schedules.iter().any(|schedule| schedule.blocked_by.is_some()) {
         say(
             "hint: a blocked schedule skips its ticks until that session ends: resume or cancel it, or set `overlap=\"allow\"`",
         );
@@ -79,6 +124,8 @@ pub(super) fn next(schedule: &v1::AppSchedule) -> String {
     match &schedule.blocked_by {
         Some(session) => format!("blocked by {} session {}", status_name(session.status()), shown(&session.id)),
         None if schedule.paused => "paused".to_owned(),
+        None if !schedule.blocked_reason.is_empty() => format!("blocked: {}", schedule.blocked_reason),
+        None if schedule.next_ms == 0 => "never".to_owned(),
         None => text::time(schedule.next_ms),
     }
 }

@@ -227,7 +227,8 @@ fn resume_hint(restored: &Restored) -> String {
         text.push_str("\nThen resume the schedules:");
     }
     for (app, schedule) in &restored.paused_schedules {
-        let [app, schedule] = [app, schedule].map(|name| shell_word(Path::new(name)));
+        let app = shell_word(Path::new(app));
+        let schedule = if schedule.is_empty() { "--restored".to_owned() } else { shell_word(Path::new(schedule)) };
         let _ = write!(text, "\n  rekindle schedule resume {app} {schedule}");
     }
     text

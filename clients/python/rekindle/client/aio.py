@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
@@ -19,37 +19,16 @@ from ..workflows import Workflow
 from . import apps_pb2 as pb
 from . import batching, feeds, inputs, messages, repairs, rollbacks, settings
 from .erasures import Erasing
+from .items import Items
 from .models import LogLine, Question, SessionInfo, Status, StatusName, StreamEvent
 from .routing import Attempts, Router
+from .schedules import AsyncSchedules
 from .settings import File
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 T = TypeVar("T")
-
-
-class Items(Generic[T]):
-    """The items of a call: iterate with `async for`, or `await` them all as a list."""
-
-    def __init__(self, items: AsyncGenerator[T, None]) -> None:
-        self._items = items
-
-    def __aiter__(self) -> Items[T]:
-        return self
-
-    async def __anext__(self) -> T:
-        return await anext(self._items)
-
-    def __await__(self) -> Generator[Any, None, list[T]]:
-        return self._collect().__await__()
-
-    async def aclose(self) -> None:
-        """Ends the call early."""
-        await self._items.aclose()
-
-    async def _collect(self) -> list[T]:
-        return [item async for item in self._items]
 
 
 async def _call(attempts: Attempts, method: str, request: Any) -> Any:
@@ -271,6 +250,11 @@ class AsyncClient(Erasing, _BaseClient):
             UnknownApp: The app has never been served or deployed.
         """
         await self._call(Attempts(self._router), "SetLimit", messages.limit_override(app, name, key, rate, concurrent, burst))
+
+    @property
+    def schedules(self) -> AsyncSchedules:
+        """Sets, lists, pauses and deletes schedules."""
+        return AsyncSchedules(self._router, _call)
 
     async def close(self) -> None:
         """Closes the connections. Sessions continue."""

@@ -14,8 +14,9 @@ from ..app import App
 from ..durations import Duration
 from ..signatures import Input, MapFunction, RequestOptions, Result, StartOptions, WithInput, WithoutInput
 from . import apps_pb2 as pb
-from . import feeds, messages
-from .aio import AsyncClient, AsyncHandle, Items, _BaseClient, _BaseHandle
+from . import feeds, messages, schedules
+from .aio import AsyncClient, AsyncHandle, _BaseClient, _BaseHandle
+from .items import Items
 from .models import SessionInfo
 from .routing import Attempts, Router
 
@@ -157,6 +158,28 @@ class Handle(_BaseHandle[Result]):
     fork = _blocking_fork(AsyncHandle.fork)
 
 
+class Schedules(schedules.BaseSchedules):
+    """The calls of `client.schedules`. Those that take an `app` also accept the schedule's workflow."""
+
+    _frames = 2
+
+    set = _blocking(schedules.AsyncSchedules.set)
+    get = _blocking(schedules.AsyncSchedules.get)
+    list = _blocking(schedules.AsyncSchedules.list)
+    pause = _blocking(schedules.AsyncSchedules.pause)
+    resume = _blocking(schedules.AsyncSchedules.resume)
+    trigger = _blocking(schedules.AsyncSchedules.trigger)
+    delete = _blocking(schedules.AsyncSchedules.delete)
+
+    def _pages(self, request: pb.ListSchedulesRequest) -> Iterator[schedules.ScheduleInfo]:
+        while True:
+            page = _call(Attempts(self._router), "ListSchedules", request)
+            yield from map(schedules.info, page.schedules)
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
+
+
 class Client(_BaseClient):
     """Starts and finds sessions. It is thread-safe, connects on first use, and retries across changes of leader.
 
@@ -199,6 +222,11 @@ class Client(_BaseClient):
     list = _blocking(AsyncClient.list)
     erase = _blocking(AsyncClient.erase)
     set_limit = _blocking(AsyncClient.set_limit)
+
+    @property
+    def schedules(self) -> Schedules:
+        """Sets, lists, pauses and deletes schedules."""
+        return Schedules(self._router, _call_inline)
 
     def close(self) -> None:
         """Closes the connections. Sessions continue."""

@@ -44,6 +44,15 @@ class Clock(Base):
         return EPOCH + timedelta(milliseconds=now_ms)
 
     @property
+    def scheduled_at(self) -> datetime | None:
+        """The time in UTC of the tick for which a schedule has started the session, also in a backfill or a fork.
+
+        After `schedule trigger`, it is the time of that call. A child has none, and neither has a session that a client has started.
+        """
+        time_ms = self._run.start["ledger"].get("scheduled_at")
+        return None if time_ms is None else EPOCH + timedelta(milliseconds=time_ms)
+
+    @property
     def random(self) -> Random:
         """A generator that yields the same values on replay. Not for secrets."""
         run = self._enter("random")

@@ -86,6 +86,7 @@ class Plan:
     mocks: Mocks
     state: Any
     labels: dict[str, str] = field(default_factory=dict)
+    scheduled_at_ms: int | None = None
     cancels: bool = False
     """Each further run is cancelled at another point."""
     check: Check | None = None

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypedDict, TypeVar, overload
 
 from .. import codecs, interface, workflows
@@ -53,6 +53,7 @@ class RunOptions(TypedDict, total=False):
     max_crashes: int
     id: str
     labels: Mapping[str, object] | None
+    scheduled_at: datetime | None
     sizes: Mapping[str, int] | None
     apps: Iterable[App | Workflow]
     kill: Kill
@@ -130,6 +131,7 @@ def run(
     max_crashes: int = _MAX_CRASHES,
     id: str = "test",
     labels: Mapping[str, object] | None = None,
+    scheduled_at: datetime | None = None,
     sizes: Mapping[str, int] | None = None,
     apps: Iterable[App | Workflow] = (),
     kill: Kill = None,
@@ -174,6 +176,7 @@ def run(
         max_crashes: The most points of crashes or cancellations per role or family; a longer run is sampled evenly.
         id: The session's id.
         labels: The labels with which the session starts.
+        scheduled_at: An aware `datetime`, which becomes `ctx.scheduled_at` as if a schedule had started the session.
         sizes: The number of members of role families, instead of their `count`.
         apps: The apps of child sessions. Their roles are crashed too.
         kill: `(role, n)` kills the role's worker after its n-th event, which counts as a failure. With a list of roles,
@@ -229,6 +232,7 @@ def simulate(
     max_crashes: int = _MAX_CRASHES,
     id: str = "test",
     labels: Mapping[str, object] | None = None,
+    scheduled_at: datetime | None = None,
     sizes: Mapping[str, int] | None = None,
     apps: Iterable[App | Workflow] = (),
     kill: Kill = None,
@@ -264,6 +268,7 @@ def prepare(
     strict: bool = False,
     id: str = "test",
     labels: Mapping[str, object] | None = None,
+    scheduled_at: datetime | None = None,
     sizes: Mapping[str, int] | None = None,
     apps: Iterable[App | Workflow] = (),
     steps: Replacements = None,
@@ -310,6 +315,7 @@ def prepare(
         session=id,
         seed=os.urandom(16).hex(),
         start_ms=int(time.time() * 1000),
+        scheduled_at_ms=None if scheduled_at is None else _unix_ms(scheduled_at),
         command_line=command_line,
         cancels=cancel is not None,
         check=check,
@@ -401,6 +407,12 @@ def _selection(crash: CrashPoints) -> dict[str, object] | None:
     if not isinstance(role, str):
         raise UsageError(f'`crash` must be "everywhere", a role with code or (role, event), but is {crash!r}')
     return {"role": None if role == "everywhere" else role, "event": event}
+
+
+def _unix_ms(moment: datetime) -> int:
+    if not isinstance(moment, datetime) or moment.utcoffset() is None or moment.timestamp() < 0:
+        raise UsageError(f"`scheduled_at` must be a `datetime` with a time zone, from 1970 on, but is {moment!r}")
+    return round(moment.timestamp() * 1000)
 
 
 def _sizes(sizes: Mapping[str, int]) -> dict[str, int]:

@@ -125,6 +125,7 @@ def _begin(cluster: Cluster, plan: Plan, **crashes: object) -> None:
         session=plan.session,
         seed=plan.seed,
         start_ms=plan.start_ms,
+        scheduled_at_ms=plan.scheduled_at_ms,
         sizes=plan.sizes,
         labels=plan.labels,
         cancel_after_ms=plan.cancel_after_ms,

@@ -65,13 +65,7 @@ pub fn app(app: &v1::AppInfo) -> Json {
             "token": Some(&it.token).filter(|name| !name.is_empty()), "leaving": it.leaving,
         })
     });
-    let schedules = app.schedules.iter();
-    let schedules = schedules.map(|it| {
-        json!({
-            "name": it.name, "cron": it.cron, "timezone": it.timezone, "next_ms": it.next_ms, "paused": it.paused,
-            "blocked_by": it.blocked_by.as_ref().map(Summary::of),
-        })
-    });
+    let schedules = app.schedules.iter().map(super::schedules::View::in_app);
     let workflows = app.workflows.iter().map(|it| {
         json!({
             "name": it.name, "sessions": it.sessions.iter().collect::<BTreeMap<_, _>>(),
@@ -91,6 +85,7 @@ pub fn app(app: &v1::AppInfo) -> Json {
         "max_concurrent": app.max_concurrent, "queued_since_ms": app.queued_since_ms,
         "sessions": app.sessions.iter().collect::<BTreeMap<_, _>>(),
         "revisions": revisions.collect::<Vec<_>>(), "schedules": schedules.collect::<Vec<_>>(),
+        "client_schedules": app.client_schedules,
         "workers": workers.collect::<Vec<_>>(), "versions": versions.collect::<Vec<_>>(),
         "releases": app.releases.iter().map(super::verdicts::release_json).collect::<Vec<_>>(),
     })

@@ -86,6 +86,8 @@ pub(super) struct Options {
     /// Makes the random values and idempotency keys differ from those of other tests.
     pub(super) seed: String,
     pub(super) start_ms: u64,
+    /// The time of the tick, as if a schedule had started the session.
+    pub(super) scheduled_at_ms: Option<u64>,
     #[serde(default)]
     pub(super) content_type: String,
     pub(super) sizes: BTreeMap<String, u32>,

@@ -150,7 +150,7 @@ impl Plan {
             (app.clone(), session.clone()),
             self.input.clone(),
             labels.clone(),
-            EntryTime(*start_ms),
+            (EntryTime(*start_ms), self.options.scheduled_at_ms.map(EntryTime)),
         )
         .map_err(|error| Fault::new(Kind::Usage, format!("{error:#}")))
     }

@@ -75,7 +75,7 @@ impl World {
         (app, session): (String, String),
         input: Payload,
         labels: BTreeMap<String, String>,
-        now: EntryTime,
+        (now, scheduled_at): (EntryTime, Option<EntryTime>),
     ) -> Result<Self> {
         let host = Host { agent: AgentId("test".to_owned()), instance: AgentInstance(1) };
         let mut world = World {
@@ -121,6 +121,7 @@ impl World {
             seed: [0; 16],
             host: None,
             network: None,
+            scheduled_at,
             ..<_>::default()
         };
         world.apply(AppCommand::Start(Box::new(start)))?;

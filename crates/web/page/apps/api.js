@@ -49,9 +49,11 @@ import { Problem, call } from "../calls.js";
  * @typedef {{entries: Entry[], omitted: number, graphs: Graph[], model_usage?: ModelUsage, operations?: Operation[]}} Timeline
  * @typedef {{number: number, deployed_ms: number, sessions: number, protocol: string, roles: string[],
  *   version: string | null, absent_roles: string[]}} Revision
- * @typedef {{name: string, cron: string, timezone: string, next_ms: number, paused: boolean, blocked_by: ?{id: string, status: string}}} Schedule
+ * @typedef {{app: string, name: string, owner: "code" | "client", cron: string, timezone: string, labels: Record<string, string>,
+ *   next_ms: ?number, paused: boolean, skipped_late: number, skipped_overlap: number, blocked_by: ?{id: string, status: string},
+ *   blocked_reason: ?string}} Schedule
  * @typedef {{name: string, active: number, queued: number, max_concurrent: number, queued_since_ms: number,
- *   sessions: Record<string, number>, deleted: boolean, revisions: Revision[], schedules: Schedule[], workflows: Workflow[],
+ *   sessions: Record<string, number>, deleted: boolean, revisions: Revision[], schedules: Schedule[], client_schedules: number, workflows: Workflow[],
  *   limits: Limit[], workers: Worker[], releases: Release[], versions: Version[]}} App
  * @typedef {{name: string, label: string, roles: string[], state: string, share: number}} Version
  * @typedef {{name: string, version: string, roles: string[], revisions: number[], leaving: boolean}} Worker

@@ -6,6 +6,7 @@ import { get, listApps } from "./api.js";
 import { Notice } from "./notice.js";
 import { card } from "./overview.js";
 import { note } from "./parts.js";
+import { ClientSchedules } from "./schedules.js";
 import { services } from "./services.js";
 import { compareVersions, versionTable } from "./versions.js";
 
@@ -27,6 +28,7 @@ export class AppPage {
   /** @type {import("./versions.js").Compared[]} */
   #versions = [];
   #notice = new Notice();
+  #schedules = new ClientSchedules();
 
   /** @param {string} name */
   constructor(name) {
@@ -42,6 +44,7 @@ export class AppPage {
       this.#rows = reply.rows;
     }
     this.#versions = app ? await compareVersions(app) : [];
+    await this.#schedules.look(app);
     this.#app = app;
     this.seen = new Date();
   }
@@ -53,7 +56,8 @@ export class AppPage {
     const rows = table(HEADINGS, this.#rows.map(cells), "No role has code.");
     const recovery = html("section", { id: "recovery-table" }, html("h2", {}, "Recovery table"), rows);
     const versions = versionTable(this.title, this.#versions);
-    return [heading, this.#notice.draw(), card(this.#app, this.#notice.performer(act)), versions, services(this.#app), recovery];
+    const schedules = this.#schedules.draw(this.#app, act, this.#notice.performer(act));
+    return [heading, this.#notice.draw(), card(this.#app, this.#notice.performer(act)), versions, services(this.#app), schedules, recovery];
   }
 }
 

@@ -1,12 +1,13 @@
 // The deployed apps with their workflows, limits, revisions and schedules.
 
-import { call, may } from "../calls.js";
-import { html, sure } from "../elements.js";
+import { may } from "../calls.js";
+import { html } from "../elements.js";
 import { lasting, table } from "../words.js";
 import { listApps } from "./api.js";
 import { foldNames } from "./families.js";
 import { Notice } from "./notice.js";
-import { age, badge, button, note, searchUrl, startUrl } from "./parts.js";
+import { age, badge, note, searchUrl, startUrl } from "./parts.js";
+import { scheduleTable } from "./schedules.js";
 
 /** @typedef {import("./api.js").App} App */
 
@@ -37,8 +38,7 @@ export class Overview {
  * @param {App} app
  * @param {import("./notice.js").Perform} perform
  */
-export function card({ name, workflows, limits, active, queued, max_concurrent, queued_since_ms, sessions: counts, deleted, revisions, schedules }, perform) {
-  const app = name;
+export function card({ name, workflows, limits, active, queued, max_concurrent, queued_since_ms, sessions: counts, deleted, revisions, schedules, client_schedules }, perform) {
   const link = (/** @type {string} */ text, /** @type {import("./api.js").Query} */ query = {}) =>
     html("a", { href: searchUrl({ app: name, ...query }) }, text);
   const hasProtocol = revisions.some(({ protocol }) => protocol);
@@ -47,14 +47,6 @@ export function card({ name, workflows, limits, active, queued, max_concurrent, 
     age(deployed_ms),
     sessions,
     ...(hasProtocol ? [protocol, foldNames(roles).join(", ")] : []),
-  ]);
-  const scheduleRows = schedules.map(({ name, cron, timezone, next_ms, paused, blocked_by }) => [
-    link(name, { label: `schedule=${name}` }),
-    html("code", {}, cron),
-    timezone,
-    blocked_by ? link(`blocked by ${blocked_by.status} session ${blocked_by.id}`, { label: `schedule=${name}`, status: blocked_by.status }) :
-    next_ms > 0 ? html("time", { title: new Date(next_ms).toISOString() }, `in ${lasting(Math.max(0, next_ms - Date.now()))}`) : paused ? "paused" : "never",
-    may("operate") && [paused ? "Resume" : "Pause", "Trigger"].map((action) => button(action, () => perform(() => controlSchedule(app, name, action)))),
   ]);
   return html(
     "section",
@@ -74,11 +66,12 @@ export function card({ name, workflows, limits, active, queued, max_concurrent, 
       ),
       link("Paused and failed", { status: "paused,failed,timed_out" }),
       html("a", { href: `#/apps/${encodeURIComponent(name)}` }, "Recovery table"),
+      client_schedules > 0 && html("a", { href: `#/apps/${encodeURIComponent(name)}` }, `Schedules from clients: ${client_schedules}`),
     ),
     workflows.length > 0 && table(["Workflow", "Unfinished sessions", "At once", "Actions"], workflows.map(workflowRow)),
     limits.length > 0 && table(["Limit of steps", "Allows", "Running", "Waiting"], limits.flatMap(limitRows)),
     table(["Revision", "Deployed", "Unfinished sessions", ...(hasProtocol ? ["Protocol", "Roles"] : [])], revisionRows.reverse(), "No revisions."),
-    schedules.length > 0 && table(["Schedule", "Times", "Time zone", "Next start", "Actions"], scheduleRows),
+    schedules.length > 0 && scheduleTable(schedules, perform),
   );
 }
 
@@ -112,15 +105,4 @@ function allowed(...layers) {
   const concurrent = layers.find((layer) => layer.concurrent)?.concurrent;
   const rated = layers.find((layer) => layer.period_ms);
   return [concurrent && `${concurrent} at once`, rated?.period_ms && `${rated.rate} per ${lasting(rated.period_ms)}`].filter(Boolean).join(", ");
-}
-
-/**
- * @param {string} app
- * @param {string} schedule
- * @param {string} action
- */
-async function controlSchedule(app, schedule, action) {
-  if (action === "Trigger" && !(await sure(`Start a session of ${schedule} now?`, "Trigger the schedule"))) return "";
-  const { sessions } = await (await call(["v1", "apps", app, "schedules", schedule, action.toLowerCase()], { method: "POST" })).json();
-  return action === "Trigger" ? `Started ${sessions[0].id}.` : `${action}d ${schedule}.`;
 }

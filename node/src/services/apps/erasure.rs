@@ -8,6 +8,7 @@ mod doubts;
 mod family;
 pub(super) mod procedure;
 mod receipt;
+mod schedules;
 mod selection;
 
 use std::collections::{BTreeMap, BTreeSet};

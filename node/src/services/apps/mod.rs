@@ -8,7 +8,6 @@ pub(crate) mod hosts;
 mod inheritance;
 pub(crate) mod offloading;
 pub(crate) mod revisions;
-mod schedule_control;
 pub(crate) mod scheduler;
 mod schedules;
 pub(crate) mod sessions;
@@ -132,7 +131,7 @@ impl v1::applications_server::Applications for AppsService {
             workflow.version.clone_from(&version);
         }
         let app = spec.app.clone();
-        let mut warnings: Vec<_> = spec.schedules.iter().filter_map(schedules::warning).collect();
+        let mut warnings: Vec<_> = spec.schedules.iter().filter_map(schedules::times::warning).collect();
         // Validate before proposing: a rejected entry stays in the log, and an invalid environment may contain a secret's value.
         let commit = |spec: RevisionSpec| async {
             spec.check()?;
@@ -189,8 +188,20 @@ impl v1::applications_server::Applications for AppsService {
 
     async fn control_schedule(&self, request: Request<v1::AppScheduleRequest>) -> Answer<v1::AppScheduleReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
-        let commit = |command| self.commit(&caller, None, command);
-        Ok(Response::new(schedule_control::control(&self.cluster, &caller, request, commit).await?))
+        let commit = |id, command| self.commit(&caller, id, command);
+        Ok(Response::new(schedules::control::control(&self.cluster, &caller, request, commit).await?))
+    }
+
+    async fn set_schedule(&self, request: Request<v1::SetScheduleRequest>) -> Answer<v1::SetScheduleReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        let commit = |id, command| self.commit(&caller, Some(id), command);
+        Ok(Response::new(schedules::setting::set(&self.cluster, &caller, request, commit).await?))
+    }
+
+    async fn list_schedules(&self, request: Request<v1::ListSchedulesRequest>) -> Answer<v1::ListSchedulesReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.read_barrier().await?;
+        Ok(Response::new(run_blocking(|| schedules::listing::page(&self.cluster.replica, &caller, request))?))
     }
 
     async fn list_apps(&self, request: Request<v1::ListAppsRequest>) -> Answer<v1::ListAppsReply> {
@@ -291,6 +302,7 @@ impl v1::applications_server::Applications for AppsService {
             debounce,
             apps: caller.access()?.apps,
             pin: binding.pin,
+            scheduled_at: None,
             choice,
             sessions: caller.access()?.sessions,
         };

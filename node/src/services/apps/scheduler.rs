@@ -18,7 +18,7 @@ use futures::StreamExt;
 use rekindle_net::backoff::Backoff;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::Quarantine;
-use rekindle_statemachine::apps::command::{AppCommand, Host, Tick};
+use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::Binding;
 use rekindle_statemachine::command::Command;
@@ -30,7 +30,7 @@ use self::children::SizedChild;
 use self::loading::Loading;
 use self::placement::Placement;
 use super::archive;
-use super::schedules::{Times, blocker, session_id};
+use super::schedules::agenda::Agenda;
 use super::workers::{promotion, rollout, runs};
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::runtime::clock::millis;
@@ -52,10 +52,7 @@ pub(crate) struct Scheduler {
     cluster: ClusterService,
     is_full: bool,
     loading: Loading,
-    /// By revision and schedule: the last tick, and the one after it.
-    ticks: BTreeMap<(RevisionId, usize), (EntryTime, Option<EntryTime>)>,
-    /// When `ticks` is computed again, because the zone files may have been updated.
-    ticks_expire: EntryTime,
+    agenda: Agenda,
     quarantine: Quarantine,
     /// The origin of the quarantine's clock, which must not jump like the time of applications.
     started: Instant,
@@ -67,8 +64,7 @@ impl Scheduler {
             cluster,
             is_full: false,
             loading: Loading::default(),
-            ticks: BTreeMap::new(),
-            ticks_expire: EntryTime(0),
+            agenda: Agenda::default(),
             quarantine: Quarantine::default(),
             started: Instant::now(),
         }
@@ -89,6 +85,7 @@ impl Scheduler {
                 () = rollout::run(&cluster) => {}
                 () = runs::run(&cluster) => {}
             }
+            self.agenda = Agenda::default();
         }
     }
 
@@ -155,7 +152,7 @@ impl Scheduler {
         let next_tick = if self.is_full {
             Some(EntryTime(now.0.saturating_add(SHORTAGE_CHECK_MS)))
         } else {
-            self.plan_ticks(state, now, &mut commands)
+            self.agenda.plan(state, now, &mut commands)
         };
         let next_timer = state.app_index().next_due();
         (commands, [next_timer, next_expiry, next_tick, next_vacated].into_iter().flatten().min())
@@ -177,45 +174,6 @@ impl Scheduler {
             .map(|(session, host)| AppCommand::Vacated(session, host.clone()))
             .take(BATCH)
             .collect()
-    }
-
-    fn plan_ticks(
-        &mut self,
-        state: &StateMachine,
-        now: EntryTime,
-        commands: &mut Vec<AppCommand>,
-    ) -> Option<EntryTime> {
-        if now >= self.ticks_expire {
-            self.ticks.clear();
-            self.ticks_expire = EntryTime(now.0.saturating_add(MAX_SLEEP_MS));
-        }
-        let (apps, known) = (state.apps(), std::mem::take(&mut self.ticks));
-        for (name, app) in apps.apps().filter(|(_, app)| !app.ticks.is_empty()) {
-            let Some((id, revision)) = apps.latest(name) else { continue };
-            for (number, schedule) in revision.spec.schedules.iter().enumerate() {
-                let Some(last) = app.ticks.get(&schedule.name).filter(|it| !it.is_paused()).map(|it| it.at) else {
-                    continue;
-                };
-                let cached = known.get(&(id, number)).filter(|(after, _)| *after == last).map(|(_, next)| *next);
-                let next = cached.unwrap_or_else(|| Times::parse(schedule).ok()?.next(last, now));
-                self.ticks.insert((id, number), (last, next));
-                if let Some(at) = next.filter(|at| *at <= now) {
-                    if let Some(earlier) = blocker(apps, app, schedule) {
-                        let (schedule, session) = (&schedule.name, &earlier.id.0);
-                        tracing::warn!(
-                            app = name,
-                            schedule,
-                            session,
-                            "skipping a tick: an earlier session is unfinished"
-                        );
-                    }
-                    let (app, id) = (name.clone(), session_id(name, app.series(&schedule.name), at));
-                    let tick = Tick { app, schedule: schedule.name.clone(), at, id, seed: rand::random() };
-                    commands.push(AppCommand::Tick(Box::new(tick)));
-                }
-            }
-        }
-        self.ticks.values().filter_map(|(_, next)| *next).min()
     }
 }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::blobs::UsedStore;
 use super::interactions::ledger::Choices;
 use super::interactions::permits::LimitOverride;
+use super::revision::schedules::ClientSchedule;
 use super::session::placement::Stage;
 use super::session::timeline::Operation;
 use super::{
@@ -145,7 +146,11 @@ impl AppCommand {
             | AppCommand::Send { id, .. } => Some(id),
             AppCommand::Schedule(control) => match &control.action {
                 ScheduleAction::Start { id, .. } => Some(id),
-                ScheduleAction::Pause | ScheduleAction::Resume => None,
+                ScheduleAction::Pause
+                | ScheduleAction::Resume
+                | ScheduleAction::Set(_)
+                | ScheduleAction::Delete
+                | ScheduleAction::ResumeRestored => None,
             },
             // A child whose id was not looked up stays requested.
             AppCommand::Wake { .. }
@@ -210,6 +215,8 @@ pub struct Start {
     pub sessions: String,
     /// Ignored if it has a pin, or if the chosen revision lacks the workflow.
     pub choice: Option<Box<Choice>>,
+    /// The time of the tick for which it starts.
+    pub scheduled_at: Option<EntryTime>,
 }
 
 /// Starts a session for a schedule that is due.
@@ -357,7 +364,16 @@ pub enum ScheduleAction {
         seed: [u8; 16],
         /// The `--apps` prefix of the client's token.
         apps: String,
+        /// The tick of a backfill. From feature level 12 on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        at: Option<EntryTime>,
     },
+    /// Creates or replaces a client's schedule. The reply is [`Started`](crate::reply::AppReply::Started), which tells which.
+    Set(Shared<ClientSchedule>),
+    /// Deletes a client's schedule, if it exists. Its sessions continue.
+    Delete,
+    /// Resumes all schedules of clients in the app that a restore of the cluster has paused.
+    ResumeRestored,
 }
 
 /// Assigns a ready session to `home` with all its seats, or places unplaced seats of a session that runs there.

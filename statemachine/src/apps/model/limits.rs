@@ -39,8 +39,14 @@ pub const NETWORK_BYTES: usize = 1 << 20;
 pub const CHILD_DEPTH: u16 = 32;
 /// Workflows per app.
 pub const WORKFLOWS: usize = 256;
-/// Schedules per app.
+/// Schedules that an app's code declares.
 pub const SCHEDULES: usize = 64;
+/// The estimated memory of all schedules that clients have set. A small one takes about 600 bytes.
+pub const CLIENT_SCHEDULES_BYTES: usize = 256 << 20;
+/// The input of a schedule that a client sets.
+pub const SCHEDULE_INPUT_BYTES: usize = 4 << 10;
+/// Its cron expression.
+pub const CRON_BYTES: usize = 512;
 /// Labels per session.
 pub const LABELS: usize = 32;
 /// A label's key or value, or a content type.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::CHILD_DEPTH;
 use crate::encoding::is_default;
-use crate::ids::{Generation, SessionId};
+use crate::ids::{EntryTime, Generation, SessionId};
 
 /// The label of a child that names its parent.
 pub const PARENT_LABEL: &str = "parent";
@@ -41,6 +41,12 @@ pub struct Provenance {
     /// The time of the last backup from which it was continued.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) restored_from: Option<String>,
+    /// The time of its tick, or of the tick of the session that it is a copy of. From feature level 12 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub scheduled_at: Option<EntryTime>,
+    /// The end of its schedule's `max_late`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) begin_by: Option<EntryTime>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +75,7 @@ impl Provenance {
     pub fn below(starter: Starter, source: Ancestor, inherited: Option<&Provenance>) -> Self {
         let earlier = inherited.into_iter().flat_map(|it| it.ancestors.iter().cloned());
         let ancestors = std::iter::once(source).chain(earlier).take(CHILD_DEPTH.into()).collect();
-        Provenance { starter, ancestors, restored_from: None }
+        Provenance { starter, ancestors, ..Provenance::default() }
     }
 }
 

@@ -6,6 +6,7 @@ pub mod recovery_table;
 pub mod resources;
 pub mod roles;
 pub mod rollout;
+pub mod schedules;
 pub mod widening;
 pub mod workflows;
 
@@ -19,17 +20,15 @@ use rekindle_protocol::network::{Network, declared_name};
 use serde::{Deserialize, Serialize};
 
 use self::recovery_table::RecoveryTable;
+use self::schedules::ScheduleTable;
 use super::{Hosting, Limit, Payload, ProtocolSource, Reference, RoleSettings, limits, read_bytes, write_bytes};
-use crate::ids::{EntryTime, Generation};
+use crate::ids::EntryTime;
 use crate::printable::excerpt;
 use crate::reply::Refusal;
 use crate::shared::Shared;
 
 /// How long a session waits before it leaves its agent, unless its app says otherwise.
 pub const DEFAULT_EVICT_AFTER_MS: u64 = 1_000;
-
-/// The time of a paused schedule's last tick. No tick is later, so none fires.
-pub(crate) const PAUSED: EntryTime = EntryTime(u64::MAX);
 
 /// The index of the entry that deployed a revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -43,29 +42,7 @@ pub struct App {
     pub deployed: u64,
     /// The newest revision's limit, which applies to the sessions of all revisions.
     pub max_concurrent: Option<u64>,
-    pub ticks: BTreeMap<String, LastTick>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LastTick {
-    /// The time of the last tick, or of the deployment that added the schedule; see also [`LastTick::is_paused`].
-    pub at: EntryTime,
-    pub session: Option<Generation>,
-    /// Stands for the schedule in the ids of its sessions, if its name cannot, because that follows its position.
-    pub series: Option<String>,
-}
-
-impl App {
-    /// The part of its sessions' ids that identifies a schedule.
-    pub fn series<'a>(&'a self, schedule: &'a str) -> &'a str {
-        self.ticks.get(schedule).and_then(|last| last.series.as_deref()).unwrap_or(schedule)
-    }
-}
-
-impl LastTick {
-    pub fn is_paused(&self) -> bool {
-        self.at == PAUSED
-    }
+    pub schedules: ScheduleTable,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -290,7 +267,7 @@ impl PartialEq for Code {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
     pub name: String,
     pub cron: String,
@@ -298,6 +275,14 @@ pub struct Schedule {
     pub input: Payload,
     /// Whether a tick starts a session while that of the previous tick is unfinished.
     pub overlap: bool,
+    /// A tick that has not begun to run this long after its time is skipped.
+    pub max_late_ms: Option<u64>,
+}
+
+impl Schedule {
+    pub(crate) fn has_same_times(&self, other: &Schedule) -> bool {
+        (&self.cron, &self.timezone) == (&other.cron, &other.timezone)
+    }
 }
 
 /// What a revision requires of attached workers.

@@ -58,6 +58,8 @@ pub struct Saved {
     pub(crate) starts_fork: bool,
     /// That of the fork which it starts.
     pub provenance: Option<Box<Provenance>>,
+    /// See [`Provenance::scheduled_at`].
+    pub(crate) scheduled_at: Option<EntryTime>,
 }
 
 impl Saved {
@@ -107,6 +109,7 @@ impl Saved {
             earlier: Vec::new(),
             keeps_blobs: false,
             starts_fork: false,
+            scheduled_at: session.scheduled_at(),
             provenance: None,
         }
     }

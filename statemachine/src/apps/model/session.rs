@@ -152,6 +152,16 @@ impl<P: AnyPast + ?Sized> AppSession<P> {
         }
     }
 
+    /// See [`Provenance::scheduled_at`].
+    pub fn scheduled_at(&self) -> Option<EntryTime> {
+        self.provenance.as_ref()?.scheduled_at
+    }
+
+    /// The time at which its tick is skipped, while no agent has got it yet.
+    pub(crate) fn begin_by(&self) -> Option<EntryTime> {
+        self.provenance.as_ref().filter(|_| self.placement.epoch.0 == 0)?.begin_by
+    }
+
     /// The next time at which the leader has to wake it.
     pub(crate) fn due(&self) -> Option<EntryTime> {
         let deadline = self.lifecycle.deadline.filter(|_| self.lifecycle.stop.is_none());
@@ -161,7 +171,7 @@ impl<P: AnyPast + ?Sized> AppSession<P> {
             Phase::Queued | Phase::Ready | Phase::Paused => None,
         };
         let child = self.children.requested_id(0).map(|_| self.lifecycle.started).or(self.children.retry_time());
-        deadline.into_iter().chain(other).chain(child).min()
+        deadline.into_iter().chain(self.begin_by()).chain(other).chain(child).min()
     }
 
     /// Announces a change of the session's notices: sends its agent a directive, or makes a waiting session ready for an agent.

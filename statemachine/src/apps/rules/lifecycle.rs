@@ -4,6 +4,7 @@
 //! agent releases the session (eviction, pause or drain) or loses its lease. The next agent receives the journals with its assignment. The
 //! leader derives timers, queues and schedules from the replicated state, so a new leader needs no handover.
 
+pub(crate) mod client_schedules;
 pub(crate) mod confinement;
 pub(crate) mod control;
 pub(crate) mod holds;

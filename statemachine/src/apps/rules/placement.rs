@@ -72,7 +72,8 @@ pub(crate) fn dismiss_survivors(session: &mut SessionHead, effects: &mut Vec<App
 }
 
 pub(crate) fn place(context: &mut ApplyContext<'_>, place: &Place) -> Result<AppReply, Refusal> {
-    let session = context.state.session(place.session).ok_or(Refusal::Stale)?;
+    let session = context.state.session(place.session).filter(|it| it.begin_by().is_none_or(|time| context.now < time));
+    let session = session.ok_or(Refusal::Stale)?;
     let spec = context.state.spec_of(session);
     let accepts = |host| context.leases.accepts(host, &session.id);
     let is_new = session.lifecycle.phase == Phase::Ready && !session.placement.awaits_delegates();

@@ -188,6 +188,8 @@ pub struct Assignment {
     pub deadline: Option<EntryTime>,
     /// Set from [`Feature::Priorities`] on.
     pub priority: Option<i32>,
+    /// See [`AppSession::scheduled_at`].
+    pub scheduled_at: Option<EntryTime>,
 }
 
 /// The ids of a role's timers and waits that have no event yet. A question has its subject.
@@ -253,6 +255,7 @@ impl From<&AppSession> for Assignment {
             labels: session.placement.rules().inheritance.then(|| session.start_labels()),
             deadline: None,
             priority: visible_priority(session, session.placement.level),
+            scheduled_at: session.scheduled_at(),
         }
     }
 }

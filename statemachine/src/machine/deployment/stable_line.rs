@@ -142,6 +142,7 @@ impl StableLine {
             earlier: Vec::new(),
             keeps_blobs: false,
             starts_fork: false,
+            scheduled_at: None,
             provenance: None,
         })
     }

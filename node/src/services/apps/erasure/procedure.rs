@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::family::Family;
 use super::receipt::Receipt;
+use super::schedules;
 use super::selection::Selection;
 use crate::services::authorization::Caller;
 use crate::services::cluster::{ClusterService, accepted, stopping};
@@ -47,9 +48,19 @@ pub(crate) async fn run(
     if !request.terminate {
         refuse_unfinished(&family, &selection)?;
     }
-    if !has_matches && !may_be_retry && !selection.labels.is_empty() {
+    let scheduled = schedules::find(cluster, &selection);
+    if !has_matches && scheduled.is_empty() && !may_be_retry && !selection.labels.is_empty() {
         receipt.warnings.insert(NO_MATCH.to_owned());
     }
+    if !scheduled.is_empty() && !request.dry_run {
+        schedules::delete(cluster, caller, &scheduled).await?;
+        // One of them may have started a session meanwhile.
+        family = selection.find(cluster, &receipt).await?.0;
+        if !request.terminate {
+            refuse_unfinished(&family, &selection)?;
+        }
+    }
+    receipt.schedules.extend(scheduled);
     if request.terminate && !request.dry_run {
         for _ in 0..MAX_TERMINATION_ROUNDS {
             if family.sessions().all(|session| session.finished_ms > 0) {

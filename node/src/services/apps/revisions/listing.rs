@@ -1,13 +1,11 @@
 //! Lists apps with their revisions, schedules and queues.
 
-use rekindle_proto::convert::apps as convert;
 use rekindle_proto::v1;
 use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::AppIndex;
-use rekindle_statemachine::apps::revision::{App, Revision, Schedule};
-use rekindle_statemachine::apps::summary::Summary;
+use rekindle_statemachine::apps::revision::{App, Revision};
 
-use crate::services::apps::schedules::{Times, blocker};
+use crate::services::apps::schedules::listing::Describer;
 use crate::services::apps::workers::{releases, standings, status};
 use crate::state::replica::Replica;
 
@@ -36,24 +34,6 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             roles: revision.spec.workflow("").iter().flat_map(|own| &own.roles).map(|it| it.name.clone()).collect(),
             workflows: revision.spec.workflows.values().map(|workflow| workflow.0.name()).collect(),
         });
-        let schedule = |schedule: &Schedule| {
-            let last = app.ticks.get(&schedule.name).filter(|last| !last.is_paused());
-            let next = last.and_then(|last| Times::parse(schedule).ok()?.next(last.at, now));
-            let blocked_by = blocker(apps, app, schedule).and_then(|session| {
-                let revision = apps.revision(session.revision)?.seen_by(session)?;
-                let is_visible = access.covers_app_session((name, &session.workflow), &session.id.0);
-                is_visible.then(|| convert::summary(Summary::of(session, &revision)))
-            });
-            let Schedule { name, cron, timezone, .. } = schedule.clone();
-            v1::AppSchedule {
-                name,
-                cron,
-                timezone,
-                next_ms: next.unwrap_or_default().0,
-                paused: last.is_none(),
-                blocked_by,
-            }
-        };
         let next = index.queue(name).and_then(|queue| apps.session(*queue.first()?));
         v1::AppInfo {
             name: name.clone(),
@@ -63,7 +43,8 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             releases: releases::of_newest_version(&state, name, &services),
             active: index.active(name),
             queued: index.queue(name).map_or(0, |queue| queue.len() as u64),
-            schedules: apps.latest(name).iter().flat_map(|(_, latest)| &latest.spec.schedules).map(schedule).collect(),
+            schedules: Describer::new(&state, access, now).declared(name),
+            client_schedules: app.schedules.client_rows() as u64,
             sessions: index.statuses(name).map(|(status, count)| (status.name().to_owned(), count)).collect(),
             workflows: apps.latest(name).map(|(_, latest)| workflows(latest, index)).unwrap_or_default(),
             limits: super::limits::of_app(&state, name),

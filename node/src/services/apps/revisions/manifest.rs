@@ -19,7 +19,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::sizes::{self, Sizes};
-use crate::services::apps::schedules::Times;
+use crate::services::apps::schedules::times::Times;
 use crate::services::authorization::Caller;
 use crate::services::cluster::{ClusterService, CompiledNetwork};
 
@@ -175,6 +175,7 @@ struct ScheduleManifest {
     input: Option<Box<RawValue>>,
     #[serde(default)]
     overlap: Overlap,
+    max_late_ms: Option<u64>,
     workflow: Option<String>,
 }
 
@@ -499,6 +500,7 @@ impl Manifest {
                 timezone: schedule.timezone.unwrap_or_else(|| "UTC".to_owned()),
                 input: schedule.input.map(|input| Payload::json(input.get())).unwrap_or_default(),
                 overlap: schedule.overlap == Overlap::Allow,
+                max_late_ms: schedule.max_late_ms,
             };
             Times::check(schedule)
         };

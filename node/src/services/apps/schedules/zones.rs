@@ -1,7 +1,9 @@
 //! Loads time zones from the host's zone files, or from the copy in the binary if those are missing or older.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rekindle_files::Links;
 
@@ -10,6 +12,22 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Files in a zone directory that differ from host to host.
 const NOT_ZONES: [&str; 2] = ["localtime", "posixrules"];
 
+/// Loads each zone once.
+#[derive(Default)]
+pub(crate) struct Zones(BTreeMap<String, Option<Arc<Zone>>>);
+
+impl Zones {
+    pub(crate) fn find(&mut self, name: &str) -> Option<Arc<Zone>> {
+        self.0.entry(name.to_owned()).or_insert_with(|| Zone::find(name).map(Arc::new)).clone()
+    }
+
+    /// Whether the rules of a zone have been updated since it was loaded.
+    pub(crate) fn have_changed(&self) -> bool {
+        self.0.iter().any(|(name, known)| known.as_deref() != Zone::find(name).as_ref())
+    }
+}
+
+#[derive(PartialEq)]
 pub(crate) struct Zone {
     /// The IANA name in its canonical case, such as `Europe/Berlin`.
     pub(crate) name: String,
@@ -18,7 +36,7 @@ pub(crate) struct Zone {
 
 impl Zone {
     /// Finds a zone by its IANA name, ignoring case. `TZDIR` names a directory that is used whatever its version.
-    pub(crate) fn find(name: &str) -> Option<Self> {
+    fn find(name: &str) -> Option<Self> {
         let chosen = std::env::var_os("TZDIR").filter(|it| !it.is_empty()).map(PathBuf::from);
         let directory = chosen.as_deref().unwrap_or(Path::new(SYSTEM_DIRECTORY));
         Zone::find_in(name, directory, chosen.is_none() && is_outdated(directory))

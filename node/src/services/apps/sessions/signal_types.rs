@@ -79,7 +79,7 @@ fn any_of(value: &Value, schemas: &[Value], place: &str) -> Result<(), String> {
 }
 
 /// Checks types, choices and required fields. It ignores other keywords, and so never refuses a valid value.
-fn satisfies(value: &Value, schema: &Value, place: &str) -> Result<(), String> {
+pub(crate) fn satisfies(value: &Value, schema: &Value, place: &str) -> Result<(), String> {
     if value.is_null() && (schema["nullable"] == true || schema.get("default").is_some()) {
         return Ok(());
     }

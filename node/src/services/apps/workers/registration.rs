@@ -41,7 +41,8 @@ pub(crate) async fn register<F: Future<Output = Result<AppReply, RequestError>>>
     let own = revision(cluster, caller, request, false).await?;
     let own = if run.is_some() { own.into_run() } else { own };
     let service = Service { run, limits: own.limits.clone(), code: code.unwrap_or_default(), ..Service::of(&own) };
-    let warnings = own.schedules.iter().filter_map(schedules::warning).chain(ignored_option(cluster, &own)).collect();
+    let warnings =
+        own.schedules.iter().filter_map(schedules::times::warning).chain(ignored_option(cluster, &own)).collect();
     let mut reply =
         v1::RegisterWorkerReply { app: own.app.clone(), warnings, is_run: run.is_some(), ..Default::default() };
     encode(&service, u64::MAX)?;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::schedule_states;
+use super::{client_schedules, schedule_states};
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::{App, AppEffect, Revision, RevisionId, RevisionSpec, Rollout, VersionRelease, limits};
 use crate::apps::rules::context::ApplyContext;
@@ -26,6 +26,7 @@ pub(crate) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -
         }
         return Ok(AppReply::Deployed { revision: number, created: false });
     }
+    client_schedules::check_deploy(context.state, spec)?;
     if context.state.revisions.len() >= limits::REVISIONS
         && let Some(oldest) = idle_versions(context, None).first()
     {
@@ -113,9 +114,9 @@ fn idle_versions(context: &ApplyContext<'_>, app: Option<&str>) -> Vec<RevisionI
 fn make_latest(context: &mut ApplyContext<'_>, id: RevisionId, spec: &RevisionSpec) {
     let previous = context.state.latest(&spec.app);
     let before = context.state.app(&spec.app).cloned().unwrap_or_default();
-    let previous = (previous.map(|(_, latest)| &*latest.spec), &before);
-    let ticks = schedule_states::carry_over(previous, spec, context.now, context.level);
-    let app = App { latest: Some(id), deployed: before.deployed, max_concurrent: spec.max_concurrent, ticks };
+    let previous = (previous.map(|(_, latest)| &*latest.spec), &before.schedules);
+    let schedules = schedule_states::follow_release(previous, spec, context.now, context.level);
+    let app = App { latest: Some(id), deployed: before.deployed, max_concurrent: spec.max_concurrent, schedules };
     context.state.apps.insert(spec.app.clone(), app);
     context.effects.push(AppEffect::RevisionsChanged);
     if let Some(old) = before.latest {
@@ -149,7 +150,7 @@ fn is_kept(apps: &Apps, app: &str, id: RevisionId) -> bool {
 pub(crate) fn delete_app(context: &mut ApplyContext<'_>, name: &str) -> Result<AppReply, Refusal> {
     let app = context.state.apps.get_mut(&name.to_owned()).ok_or_else(|| unknown_app(name))?;
     let latest = app.latest.take().ok_or_else(|| unknown_app(name))?;
-    app.ticks.clear();
+    app.schedules = <_>::default();
     context.effects.push(AppEffect::RevisionsChanged);
     collect(context, latest);
     collect_uploads(context, name);

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::apps::model::{App, LastTick, PAUSED, RevisionSpec, Schedule};
+use crate::apps::model::{PAUSED, RevisionSpec, Schedule, ScheduleRow, ScheduleTable};
 use crate::cluster::features::{Feature, Level};
 use crate::encoding::bytes;
 use crate::ids::EntryTime;
@@ -22,24 +22,43 @@ const COMPARED_BYTES: usize = 1024;
 /// A schedule with the workflow that it starts.
 type Job<'a> = (&'a Schedule, &'a str);
 
-/// The state of each schedule of `next`, given the app whose latest revision is `previous`.
-pub(super) fn carry_over(
-    (previous, app): (Option<&RevisionSpec>, &App),
+/// The table of an app once `next` has replaced `previous` as its latest revision. The rows of clients stay, and keep their names.
+pub(super) fn follow_release(
+    (previous, table): (Option<&RevisionSpec>, &ScheduleTable),
     next: &RevisionSpec,
     now: EntryTime,
     level: Level,
-) -> BTreeMap<String, LastTick> {
+) -> ScheduleTable {
+    let mut result = table.clone();
+    let names = previous.into_iter().flat_map(jobs).map(|(old, _)| &old.name).filter(|name| !table.is_of_client(name));
+    let declared: ScheduleTable = names.filter_map(|name| Some((name.clone(), result.remove(name)?))).collect();
+    for (name, row) in carry_over((previous, &declared), next, now, level) {
+        if !table.is_of_client(&name) {
+            result.insert(name, row);
+        }
+    }
+    result
+}
+
+/// The state of each schedule of `next`, given the rows of `previous`.
+fn carry_over(
+    (previous, rows): (Option<&RevisionSpec>, &ScheduleTable),
+    next: &RevisionSpec,
+    now: EntryTime,
+    level: Level,
+) -> BTreeMap<String, ScheduleRow> {
     let (follows_unnamed, follows_edits) = (level.has(Feature::UnnamedSchedules), level.has(Feature::EditedSchedules));
     let is_named = |schedule: &Schedule| !(follows_unnamed && is_positional(&schedule.name));
     let fresh = |series: &str, new: &Schedule| {
         let series = (!is_named(new) && series != new.name).then(|| series.to_owned());
-        LastTick { at: now, session: None, series }
+        ScheduleRow { series, ..ScheduleRow::since(now) }
     };
     // A schedule whose times change starts counting now, so that it does not catch up on ticks from before the change.
     let continued = |old: &Schedule, new: &Schedule| {
-        let kept = app.ticks.get(&old.name).filter(|last| has_same_times(old, new) || last.is_paused());
+        let kept = rows.get(&old.name).filter(|last| old.has_same_times(new) || last.is_paused());
         let (at, session) = kept.map_or((now, None), |last| (last.at, last.session));
-        LastTick { at, session, ..fresh(app.series(&old.name), new) }
+        let skipped = rows.get(&old.name).map(|last| last.skipped).unwrap_or_default();
+        ScheduleRow { at, session, skipped, ..fresh(rows.series(&old.name), new) }
     };
     let (named, mut unnamed): (Vec<_>, Vec<_>) =
         previous.into_iter().flat_map(jobs).partition(|(old, _)| is_named(old));
@@ -67,18 +86,18 @@ pub(super) fn carry_over(
                 unnamed.extend(olds.iter().skip(news.len()));
             } else {
                 // Any of them may be the job that an operator has paused.
-                let is_paused = olds.iter().any(|(old, _)| app.ticks.get(&old.name).is_some_and(LastTick::is_paused));
+                let is_paused = olds.iter().any(|(old, _)| rows.get(&old.name).is_some_and(ScheduleRow::is_paused));
                 let at = if is_paused { PAUSED } else { now };
-                let mut inherited = olds.iter().map(|(old, _)| app.series(&old.name).to_owned());
+                let mut inherited = olds.iter().map(|(old, _)| rows.series(&old.name).to_owned());
                 for job @ (new, _) in news {
-                    let series = inherited.next().unwrap_or_else(|| unused_series(app, job));
-                    states.insert(new.name.clone(), LastTick { at, ..fresh(&series, new) });
+                    let series = inherited.next().unwrap_or_else(|| unused_series(rows, job));
+                    states.insert(new.name.clone(), ScheduleRow { at, ..fresh(&series, new) });
                 }
             }
         }
         open = unmatched;
     }
-    states.extend(open.into_iter().map(|job @ (new, _)| (new.name.clone(), fresh(&unused_series(app, job), new))));
+    states.extend(open.into_iter().map(|job @ (new, _)| (new.name.clone(), fresh(&unused_series(rows, job), new))));
     states
 }
 
@@ -104,9 +123,9 @@ fn words<'a>(&(schedule, _): &Job<'a>) -> BTreeSet<&'a [u8]> {
 }
 
 /// The schedule's name, with a suffix if another schedule has had that series. It is the same whenever the schedule is added again.
-fn unused_series(app: &App, (schedule, workflow): Job<'_>) -> String {
+fn unused_series(rows: &ScheduleTable, (schedule, workflow): Job<'_>) -> String {
     let mut series = schedule.name.clone();
-    while app.ticks.keys().any(|name| app.series(name) == series) {
+    while rows.rows_from("").any(|(name, _)| rows.series(name) == series) {
         let [first, second, third, ..] = bytes::digest(0, &(workflow, &schedule.input, &schedule.cron));
         series = format!("{series}-{first:02x}{second:02x}{third:02x}");
     }
@@ -122,11 +141,7 @@ fn is_positional(name: &str) -> bool {
     name.rsplit_once("schedule-").is_some_and(|(_, position)| position.parse::<u32>().is_ok())
 }
 
-fn has_same_times(one: &Schedule, other: &Schedule) -> bool {
-    (&one.cron, &one.timezone) == (&other.cron, &other.timezone)
-}
-
 fn is_like((one, its_workflow): Job<'_>, (other, workflow): Job<'_>, likeness: [bool; 3]) -> bool {
-    let shared = [its_workflow == workflow, one.input == other.input, has_same_times(one, other)];
+    let shared = [its_workflow == workflow, one.input == other.input, one.has_same_times(other)];
     likeness.into_iter().zip(shared).all(|(is_needed, is_shared)| is_shared || !is_needed)
 }

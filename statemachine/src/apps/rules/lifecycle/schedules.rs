@@ -1,73 +1,127 @@
 //! Starts the sessions of schedules, and lets clients pause, resume and trigger a schedule.
 
-use std::collections::BTreeMap;
-
-use super::starting;
+use super::scheduling::finish;
+use super::{client_schedules, starting};
 use crate::apps::model::provenance::{Provenance, SCHEDULE_LABEL, Starter};
-use crate::apps::model::revision::unknown_app;
 use crate::apps::model::revision::workflows::qualified;
-use crate::apps::model::{PAUSED, RevisionSpec, Schedule, ScheduleAction, ScheduleControl, Start, Tick};
+use crate::apps::model::{PAUSED, ScheduleAction, ScheduleControl, Start, Status, Tick};
 use crate::apps::rules::context::ApplyContext;
-use crate::ids::{Generation, SessionId};
+use crate::apps::state::Apps;
+use crate::apps::state::index::AppIndex;
+use crate::apps::state::schedules::ScheduleRef;
+use crate::cluster::features::Feature;
+use crate::ids::{EntryTime, Generation};
 use crate::reply::{AppReply, Refusal};
 
 pub(crate) fn control(context: &mut ApplyContext<'_>, control: &ScheduleControl) -> Result<AppReply, Refusal> {
-    let (_, revision) = context.state.latest(&control.app).ok_or_else(|| unknown_app(&control.app))?;
-    let schedule = revision.spec.schedule(&control.schedule)?;
-    let (name, mut reply) = (schedule.name.clone(), AppReply::Done);
-    if let ScheduleAction::Start { id, seed, apps } = &control.action {
-        let mut start = scheduled_start(&revision.spec, schedule, id, *seed);
-        start.apps.clone_from(apps);
-        reply = starting::start_as(context, &start, provenance(schedule))?;
-    }
-    let app = context.state.apps.get_mut(&control.app);
-    let last = app.and_then(|app| app.ticks.get_mut(&name)).ok_or(Refusal::Stale)?;
-    match control.action {
-        ScheduleAction::Pause => last.at = PAUSED,
-        ScheduleAction::Resume if last.is_paused() => last.at = context.now,
-        // The next tick does not overlap with this session, unless the schedule allows that.
-        ScheduleAction::Start { .. } if reply == (AppReply::Started { created: true }) => {
-            last.session = Some(Generation(context.entry));
+    let ScheduleControl { app, schedule, action } = control;
+    match action {
+        ScheduleAction::Pause => set_paused(context, control, true),
+        ScheduleAction::Resume => set_paused(context, control, false),
+        ScheduleAction::Set(client) => client_schedules::set(context, app, client),
+        ScheduleAction::Delete => client_schedules::delete(context, app, schedule),
+        ScheduleAction::ResumeRestored => client_schedules::resume_restored(context, app),
+        ScheduleAction::Start { id, seed, apps, at } => {
+            let found = context.state.find_schedule(app, schedule)?;
+            let name = found.schedule.name.clone();
+            let scheduled_at = context.level.has(Feature::ClientSchedules).then(|| at.unwrap_or(context.now));
+            let mut start = Start { id: id.clone(), seed: *seed, scheduled_at, ..start_of(context.state, found)? };
+            // Both prefixes cover the workflow, so the longer one is the narrower.
+            if apps.len() > start.apps.len() {
+                start.apps.clone_from(apps);
+            }
+            let reply = starting::start_as(context, &start, Provenance::by(Starter::Schedule(name.clone())))?;
+            // The next tick does not overlap with this session, unless the schedule allows that.
+            if reply == (AppReply::Started { created: true }) {
+                let session = Generation(context.entry);
+                client_schedules::table(context.state, app)?.change(&name, |row| row.session = Some(session));
+            }
+            Ok(reply)
         }
-        ScheduleAction::Resume | ScheduleAction::Start { .. } => {}
     }
-    Ok(reply)
+}
+
+fn set_paused(context: &mut ApplyContext<'_>, control: &ScheduleControl, is_paused: bool) -> Result<AppReply, Refusal> {
+    let name = context.state.find_schedule(&control.app, &control.schedule)?.schedule.name.clone();
+    let now = context.now;
+    client_schedules::table(context.state, &control.app)?.change(&name, |row| {
+        row.is_paused_by_restore = false;
+        if is_paused != row.is_paused() {
+            row.at = if is_paused { PAUSED } else { now };
+        }
+    });
+    Ok(AppReply::Done)
 }
 
 pub(crate) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppReply, Refusal> {
-    let (_, revision) = context.state.latest(&tick.app).ok_or(Refusal::Stale)?;
-    let schedule = revision.spec.schedules.iter().find(|schedule| schedule.name == tick.schedule);
-    let last = context.state.app(&tick.app).and_then(|app| app.ticks.get(&tick.schedule));
-    let (Some(schedule), Some(last)) = (schedule, last.filter(|last| last.at < tick.at)) else {
-        return Err(Refusal::Stale);
-    };
-    let overlaps = last.session.is_some_and(|previous| context.state.session(previous).is_some());
-    let outcome = if overlaps && !schedule.overlap {
+    let found = context.state.schedule(&tick.app, &tick.schedule).filter(|it| it.row.at < tick.at);
+    let found = found.ok_or(Refusal::Stale)?;
+    let has_counts = context.level.has(Feature::ClientSchedules);
+    let scheduled_at = has_counts.then_some(tick.at);
+    let start = Start { id: tick.id.clone(), seed: tick.seed, scheduled_at, ..start_of(context.state, found)? };
+    let begin_by = found.schedule.max_late_ms.map(|ms| EntryTime(tick.at.0.saturating_add(ms)));
+    let is_late = begin_by.is_some_and(|time| time <= context.now);
+    let is_unfinished = found.row.session.is_some_and(|previous| context.state.session(previous).is_some());
+    let overlaps = is_unfinished && !found.schedule.overlap && !is_late;
+    let outcome = if is_late || overlaps {
         Ok(AppReply::Started { created: false })
     } else {
-        let request = scheduled_start(&revision.spec, schedule, &tick.id, tick.seed);
-        starting::start_as(context, &request, provenance(schedule))
+        let provenance = Provenance { begin_by, ..Provenance::by(Starter::Schedule(tick.schedule.clone())) };
+        starting::start_as(context, &start, provenance)
     };
-    // A rejected tick is consumed too; otherwise the leader would propose it forever.
-    let created = outcome == Ok(AppReply::Started { created: true });
-    if let Some(last) = context.state.apps.get_mut(&tick.app).and_then(|app| app.ticks.get_mut(&tick.schedule)) {
-        last.at = tick.at;
-        last.session = if created { Some(Generation(context.entry)) } else { last.session };
+    // The leader proposes the tick again once there is `capacity`. Any other rejected tick is consumed, because it would never fire.
+    if has_counts && matches!(outcome, Err(Refusal::QueueFull(_))) {
+        return outcome;
     }
+    let created = (outcome == Ok(AppReply::Started { created: true })).then_some(Generation(context.entry));
+    client_schedules::table(context.state, &tick.app)?.change(&tick.schedule, |row| {
+        row.at = tick.at;
+        row.session = created.or(row.session);
+        row.skipped.late += u64::from(is_late);
+        row.skipped.overlap += u64::from(overlaps && has_counts);
+    });
     outcome
 }
 
-fn provenance(schedule: &Schedule) -> Provenance {
-    Provenance::by(Starter::Schedule(schedule.name.clone()))
+/// Ends a session if no agent has got it within its schedule's `max_late`, and returns whether it has.
+pub(super) fn skip_if_late(context: &mut ApplyContext<'_>, generation: Generation) -> bool {
+    let is_late = |time: EntryTime| time <= context.now;
+    let Some(session) = context.state.session(generation).filter(|it| it.begin_by().is_some_and(is_late)) else {
+        return false;
+    };
+    let app = context.state.spec_of(session).app.clone();
+    if let Some(Starter::Schedule(name)) = session.provenance.as_ref().map(|it| it.starter.clone())
+        && let Ok(table) = client_schedules::table(context.state, &app)
+    {
+        table.change(&name, |row| row.skipped.late += 1);
+    }
+    let reason = "skipped: it had not begun to run within its schedule's `max_late`".to_owned();
+    finish(context, generation, Status::TimedOut, reason, None);
+    true
 }
 
-fn scheduled_start(spec: &RevisionSpec, schedule: &Schedule, id: &SessionId, seed: [u8; 16]) -> Start {
-    Start {
-        app: qualified(&spec.app, spec.scheduled.get(&schedule.name).map_or("", String::as_str)),
-        id: id.clone(),
-        input: schedule.input.clone(),
-        labels: BTreeMap::from([(SCHEDULE_LABEL.to_owned(), schedule.name.clone())]),
-        seed,
-        ..Start::default()
+/// How many sessions of the schedule's workflow can start now: at least one.
+///
+/// # Errors
+/// The reason why its tick has to wait: a full queue, or a release that has removed the workflow.
+pub fn capacity(apps: &Apps, index: &AppIndex, found: ScheduleRef<'_>) -> Result<usize, Refusal> {
+    starting::capacity(apps, index, &start_of(apps, found)?)
+}
+
+/// The start of a schedule's session, without its id, seed and time.
+fn start_of(apps: &Apps, found: ScheduleRef<'_>) -> Result<Start, Refusal> {
+    let ScheduleRef { app, schedule, .. } = found;
+    let mut start = Start { input: schedule.input.clone(), ..Start::default() };
+    if let Some(client) = found.client() {
+        start.app = client_schedules::target(apps, app, &client.workflow)?.1.name();
+        start.labels.clone_from(&client.labels);
+        start.flow.key.clone_from(&client.key);
+        start.apps.clone_from(&client.apps);
+        start.sessions.clone_from(&client.sessions);
+    } else {
+        let named = apps.latest(app).and_then(|(_, latest)| latest.spec.scheduled.get(&schedule.name));
+        start.app = qualified(app, named.map_or("", String::as_str));
     }
+    start.labels.insert(SCHEDULE_LABEL.to_owned(), schedule.name.clone());
+    Ok(start)
 }

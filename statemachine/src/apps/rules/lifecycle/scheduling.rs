@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::{orphans, revisions};
+use super::{orphans, revisions, schedules};
 use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::{
     AppEffect, ChildOutcome, PastChange, Pause, Payload, Phase, Recovery, Saved, SessionHead, Status, Stop, Verdict,
@@ -43,6 +43,9 @@ fn advance(
     is_vacated: bool,
 ) -> Result<AppReply, Refusal> {
     let now = context.now;
+    if schedules::skip_if_late(context, generation) {
+        return Ok(AppReply::Done);
+    }
     children::start_next(context, generation)?;
     let session = context.state.session(generation).ok_or(Refusal::Stale)?;
     let timed_out =

@@ -19,6 +19,8 @@ use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::supervision::revocations;
 use crate::apps::rules::supervision::rewind;
 use crate::apps::rules::{flow, observations, signals};
+use crate::apps::state::Apps;
+use crate::apps::state::index::AppIndex;
 use crate::cluster::features::{Feature, Level};
 use crate::encoding::bytes;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
@@ -73,6 +75,9 @@ impl Saved {
         };
         session.past.roles = self.roles.iter().map(role).collect();
         session.has_unchecked_past = self.has_unchecked_past;
+        if self.scheduled_at.is_some() {
+            session.provenance.get_or_insert_default().scheduled_at = self.scheduled_at;
+        }
         if let Some(labels) = &self.labels {
             session.adopt_start_labels(labels);
         }
@@ -170,13 +175,16 @@ fn start_from(
     let mut session = new_session(start, generation, (id, spec), context.now);
     session.stable_keys = context.level.has(Feature::Extensions) && saved.is_none_or(|saved| saved.stable_keys);
     if accepted_for.is_none() {
-        check_capacity(context, &session, spec)?;
+        check_capacity(context.state, context.index, &session, spec)?;
     } else if context.level.has(Feature::Moves) {
         moves::drop_absent_roles(&mut session, spec)?;
     }
     if context.level.has(Feature::Provenance) {
         let is_ambiguous = CLUSTER_LABELS.iter().any(|label| start.labels.contains_key(*label));
         session.provenance = provenance.or_else(|| is_ambiguous.then(|| Box::new(Provenance::by(Starter::Client))));
+    }
+    if start.scheduled_at.is_some() {
+        session.provenance.get_or_insert_default().scheduled_at = start.scheduled_at;
     }
     session.apps.clone_from(&start.apps);
     if !start.sessions.is_empty() {
@@ -244,7 +252,7 @@ fn owner(context: &ApplyContext<'_>, id: &SessionId, name: &str) -> Option<bool>
     }
 }
 
-fn check(start: &Start, level: Level) -> Result<(), Refusal> {
+pub(super) fn check(start: &Start, level: Level) -> Result<(), Refusal> {
     let id = &start.id.0;
     if !(1..=limits::ID_BYTES).contains(&id.len()) || id.chars().any(char::is_control) {
         let (id, limit) = (excerpt(id, limits::NAME_BYTES), limits::ID_BYTES);
@@ -267,13 +275,21 @@ fn check(start: &Start, level: Level) -> Result<(), Refusal> {
     start.input.check_inline("the input")
 }
 
-fn check_capacity(context: &ApplyContext<'_>, session: &AppSession, spec: &RevisionSpec) -> Result<(), Refusal> {
+/// How many such starts would not find a full queue now: at least one. They may be rejected for another reason.
+pub(super) fn capacity(apps: &Apps, index: &AppIndex, start: &Start) -> Result<usize, Refusal> {
+    let Ok((id, spec)) = apps.resolve(&start.app) else { return Ok(1) };
+    check_capacity(apps, index, &new_session(start, Generation(u64::MAX), (id, spec), EntryTime(0)), spec)?;
+    let limit = usize::try_from(spec.max_queued).unwrap_or(usize::MAX);
+    Ok(limit.saturating_sub(index.queue(&spec.app).map_or(0, BTreeSet::len)).max(1))
+}
+
+fn check_capacity(apps: &Apps, index: &AppIndex, session: &AppSession, spec: &RevisionSpec) -> Result<(), Refusal> {
     let (app, limit) = (&spec.app, spec.max_queued);
-    let queued = context.index.queue(app).map_or(0, BTreeSet::len) as u64;
-    if queued >= limit && !context.index.admissions.may_admit(context.state, session, app, context.index.active(app)) {
+    let queued = index.queue(app).map_or(0, BTreeSet::len) as u64;
+    if queued >= limit && !index.admissions.may_admit(apps, session, app, index.active(app)) {
         return Err(Refusal::QueueFull(format!("the queue of app `{app}` is full (`max_queued` is {limit})")));
     }
-    if context.state.unfinished() >= limits::SESSIONS || context.index.bytes() >= limits::LIVE_BYTES {
+    if apps.unfinished() >= limits::SESSIONS || index.bytes() >= limits::LIVE_BYTES {
         let (count, bytes) = (limits::SESSIONS, limits::LIVE_BYTES);
         return Err(Refusal::QueueFull(format!(
             "the cluster has reached its limit for unfinished sessions ({count} sessions or {bytes} bytes)"

@@ -9,7 +9,7 @@ use crate::apps::model::revision::attached::Service;
 use crate::apps::model::revision::resources::check_amount;
 use crate::apps::model::revision::roles::check_size;
 use crate::apps::model::revision::unknown_role;
-use crate::apps::model::{Code, Hosting, Limit, Policy, Rate, RevisionSpec, RoleSettings, Workflow, limits};
+use crate::apps::model::{Code, Hosting, Limit, Policy, Rate, RevisionSpec, RoleSettings, Schedule, Workflow, limits};
 use crate::cluster::labels;
 use crate::printable::excerpt;
 use crate::reply::Refusal;
@@ -60,8 +60,7 @@ impl RevisionSpec {
         }
         let mut names = BTreeSet::new();
         for schedule in &self.schedules {
-            check_name("a schedule", &schedule.name)?;
-            schedule.input.check_inline("a schedule's input")?;
+            check_schedule(schedule)?;
             if !names.insert(&schedule.name) {
                 return Err(Refusal::Invalid(format!("two schedules are named `{}`", schedule.name)));
             }
@@ -157,6 +156,15 @@ fn check_attached(revision: &RevisionSpec) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+pub(super) fn check_schedule(schedule: &Schedule) -> Result<(), Refusal> {
+    check_name("a schedule", &schedule.name)?;
+    // Even a punctual tick takes some time to reach an agent.
+    if schedule.max_late_ms.is_some_and(|ms| ms < 1_000) {
+        return Err(Refusal::Invalid(format!("schedule `{}`: `max_late` must be at least 1 second", schedule.name)));
+    }
+    schedule.input.check_inline("a schedule's input")
 }
 
 fn check_name(of: &str, name: &str) -> Result<(), Refusal> {

@@ -60,7 +60,14 @@ pub(super) fn revision(input: &str, arguments: &mut Arguments<'_>) -> RevisionSp
         RoleSettings { name: name.to_owned(), hosting, ..<_>::default() }
     };
     let (name, cron, timezone) = (SCHEDULE.to_owned(), "0 0 * * *".to_owned(), "UTC".to_owned());
-    let schedule = Schedule { name, cron, timezone, input: Payload::default(), overlap: false };
+    let schedule = Schedule {
+        name,
+        cron,
+        timezone,
+        input: Payload::default(),
+        overlap: arguments.flag("overlap"),
+        max_late_ms: arguments.number("max-late"),
+    };
     // Each item of `unnamed=A_B` is the input of a schedule, which may be followed by `.HOUR`.
     let unnamed = |(position, item): (u32, &str)| {
         let (input, hour) = item.split_once('.').unwrap_or((item, "0"));
@@ -158,12 +165,14 @@ impl Script {
                 AppCommand::Tick(Box::new(Tick { app, schedule, at, id, seed: [0; 16] }))
             }
             "schedule" => {
+                let schedule = arguments.word("name").unwrap_or_default();
                 let action = match required(arguments, "action").as_str() {
+                    "set" => super::schedules::set(&schedule, arguments),
+                    "delete" => ScheduleAction::Delete,
                     "pause" => ScheduleAction::Pause,
                     "resume" => ScheduleAction::Resume,
-                    _ => ScheduleAction::Start { id, seed: [0; 16], apps: String::new() },
+                    _ => ScheduleAction::Start { id, seed: [0; 16], apps: String::new(), at: None },
                 };
-                let schedule = arguments.word("name").unwrap_or_default();
                 AppCommand::Schedule(Box::new(ScheduleControl { app: app(arguments), schedule, action }))
             }
             "vacated" => {

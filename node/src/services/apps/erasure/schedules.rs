@@ -1,0 +1,48 @@
+//! Finds and deletes the schedules of clients that an erasure selects. Their inputs, labels and keys are values too.
+
+use std::collections::BTreeSet;
+
+use futures::future::try_join_all;
+use rekindle_proto::status::RequestError;
+use rekindle_statemachine::apps::command::AppCommand;
+use rekindle_statemachine::apps::schedules::{ScheduleAction, ScheduleControl, ScheduleRow};
+use rekindle_statemachine::command::Command;
+
+use super::selection::Selection;
+use crate::runtime::threads::run_blocking;
+use crate::services::authorization::Caller;
+use crate::services::cluster::{ClusterService, accepted};
+
+const CONCURRENT_DELETIONS: usize = 64;
+
+/// The schedules that have the selection's labels, or that a restore has brought back, as `APP/NAME`.
+pub(super) fn find(cluster: &ClusterService, selection: &Selection) -> BTreeSet<String> {
+    let apps = cluster.replica.state().apps().clone();
+    let is_selected = |path: &String, row: &ScheduleRow| match &selection.restored {
+        Some(receipt) => row.client.is_some() && receipt.schedules.contains(path),
+        None => !selection.labels.is_empty() && row.has_labels(&selection.labels),
+    };
+    let rows = apps.apps().flat_map(|(app, record)| {
+        record.schedules.rows_from("").map(move |(name, row)| (format!("{app}/{name}"), row))
+    });
+    run_blocking(|| rows.filter(|(path, row)| is_selected(path, row)).map(|(path, _)| path).collect())
+}
+
+/// The entries name the schedules, so that no label enters the log again.
+pub(super) async fn delete(
+    cluster: &ClusterService,
+    caller: &Caller,
+    paths: &BTreeSet<String>,
+) -> Result<(), RequestError> {
+    let schedules: Vec<(&str, &str)> = paths.iter().filter_map(|path| path.split_once('/')).collect();
+    for batch in schedules.chunks(CONCURRENT_DELETIONS) {
+        let mut replies = Vec::new();
+        for (app, name) in batch {
+            let action = ScheduleAction::Delete;
+            let control = ScheduleControl { app: (*app).to_owned(), schedule: (*name).to_owned(), action };
+            replies.push(cluster.submit(caller, None, Command::App(AppCommand::Schedule(Box::new(control)))));
+        }
+        try_join_all(replies).await?.into_iter().try_for_each(|reply| accepted(reply).map(drop))?;
+    }
+    Ok(())
+}
