@@ -66,6 +66,7 @@ class AppOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     APP_OUTCOME_FIRED: _ClassVar[AppOutcome]
     APP_OUTCOME_CANCELLED: _ClassVar[AppOutcome]
     APP_OUTCOME_STARTED: _ClassVar[AppOutcome]
+    APP_OUTCOME_PAUSED: _ClassVar[AppOutcome]
 
 class AppAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -120,6 +121,7 @@ APP_OUTCOME_WAITING: AppOutcome
 APP_OUTCOME_FIRED: AppOutcome
 APP_OUTCOME_CANCELLED: AppOutcome
 APP_OUTCOME_STARTED: AppOutcome
+APP_OUTCOME_PAUSED: AppOutcome
 APP_ACTION_UNSPECIFIED: AppAction
 APP_ACTION_CANCEL: AppAction
 APP_ACTION_TERMINATE: AppAction

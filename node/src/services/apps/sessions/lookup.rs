@@ -15,7 +15,7 @@ use rekindle_statemachine::apps::revision::{Revision, unknown_role};
 use rekindle_statemachine::apps::rollback::Origin;
 use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::apps::saved::Saved;
-use rekindle_statemachine::apps::session::{AppSession, Log, Outputs, with_suffix};
+use rekindle_statemachine::apps::session::{AppSession, Log, Outputs, Phase, with_suffix};
 use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::apps::timeline::cut;
 use rekindle_statemachine::apps::{HeadRef, Reach, SessionRef, limits};
@@ -167,6 +167,22 @@ fn shown_details(session: &AppSession, revision: &Revision) -> Details {
     details
 }
 
+/// The parent's own record has only the start and the end of a child.
+fn mark_paused_children(cluster: &ClusterService, timeline: &mut v1::AppTimeline) {
+    let state = cluster.replica.state();
+    for entry in &mut timeline.entries {
+        if entry.kind() == v1::AppTimelineKind::Child
+            && entry.outcome() == v1::AppOutcome::Running
+            && state
+                .apps()
+                .find(&SessionId(entry.session.clone()))
+                .is_some_and(|it| it.lifecycle.phase == Phase::Paused)
+        {
+            entry.set_outcome(v1::AppOutcome::Paused);
+        }
+    }
+}
+
 fn is_fork(details: &Details) -> bool {
     details.rollbacks.iter().any(|rollback| rollback.origin == Origin::Fork)
 }
@@ -226,7 +242,9 @@ impl Found {
             Found::Finished(record) => journals(cluster, record.0.generation).await.unwrap_or_default(),
             Found::Unfinished(..) => None,
         };
-        Ok(run_blocking(|| self.timeline_with(saved.as_ref(), cluster.replica.state().level())))
+        let mut timeline = run_blocking(|| self.timeline_with(saved.as_ref(), cluster.replica.state().level()));
+        mark_paused_children(cluster, &mut timeline);
+        Ok(timeline)
     }
 
     /// `saved` has the journals of a finished session.
