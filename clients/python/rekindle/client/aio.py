@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Generator, Iterable, Mapping, Sequence
 from datetime import datetime
-from types import ModuleType
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 import grpc
 
@@ -17,13 +16,13 @@ from ..errors import InputMismatch, Timeout
 from ..signatures import Input, MapFunction, RequestOptions, Result, StartOptions, WithInput, WithoutInput
 from ..workflows import Workflow
 from . import apps_pb2 as pb
-from . import batching, feeds, inputs, messages, repairs, rollbacks, settings
+from . import batching, feeds, inputs, messages, repairs, rollbacks
+from .base import _BaseClient, _BaseHandle
 from .erasures import Erasing
 from .items import Items
 from .models import LogLine, Question, SessionInfo, Status, StatusName, StreamEvent
 from .routing import Attempts, Router
 from .schedules import AsyncSchedules
-from .settings import File
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -75,44 +74,6 @@ async def _follow(router: Router, feed: feeds.Feed[T]) -> AsyncGenerator[T, None
                     replies.cancel()
         except grpc.RpcError as failure:
             await asyncio.sleep(attempts.failed(failure))
-
-
-class _BaseClient:
-    _api: ModuleType
-    _run_registration = ""
-    """Pins the sessions that it starts to a call of `App.run`."""
-
-    def __init__(
-        self,
-        endpoints: str | Sequence[str] | None = None,
-        *,
-        timeout: Duration | None = None,
-        token: str | None = None,
-        token_file: File | None = None,
-        secret_file: File | None = None,
-        tls_dir: File | None = None,
-        tls_ca: File | None = None,
-    ) -> None:
-        resolved = settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir, tls_ca)
-        self._router = Router(resolved, self._api)
-
-
-class _BaseHandle(Generic[Result]):
-    _call: Callable[[Attempts, str, Any], Awaitable[Any]]
-    _frames = 1
-    """The stack frames that a method takes."""
-
-    def __init__(self, router: Router, id: str, annotation: Any, created: bool) -> None:
-        self._router = router
-        self._annotation = annotation
-        self.id = id
-        self.created = created
-
-    async def _control(self, action: str, reason: str = "") -> None:
-        await self._call(Attempts(self._router), "Control", messages.control(self.id, action, reason))
-
-    def __repr__(self) -> str:
-        return f"{type(self).__name__}({self.id!r})"
 
 
 class AsyncClient(Erasing, _BaseClient):

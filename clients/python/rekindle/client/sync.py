@@ -15,7 +15,8 @@ from ..durations import Duration
 from ..signatures import Input, MapFunction, RequestOptions, Result, StartOptions, WithInput, WithoutInput
 from . import apps_pb2 as pb
 from . import feeds, messages, schedules
-from .aio import AsyncClient, AsyncHandle, _BaseClient, _BaseHandle
+from .aio import AsyncClient, AsyncHandle
+from .base import _BaseClient, _BaseHandle
 from .items import Items
 from .models import SessionInfo
 from .routing import Attempts, Router
