@@ -2,7 +2,7 @@
 
 import { Problem } from "../calls.js";
 import { html } from "../elements.js";
-import { table } from "../words.js";
+import { lasting, table } from "../words.js";
 import { get } from "./api.js";
 import { age, appSessionUrl, breakable, note, workflowName } from "./parts.js";
 import { explanation, statusBadge } from "./status.js";
@@ -54,8 +54,16 @@ export function omission({ descendants, truncated }) {
  * @param {Tree} tree
  */
 export function treeTable(tree) {
-  const rows = tree.descendants.map((it) => [branch(it), statusBadge(it), breakable(workflowName(it)), age(it.started_ms), html("span", { class: "brief" }, explanation(it))]);
-  return html("div", { class: "sessions tree" }, rows.length > 0 && table(["Session", "Status", "Workflow", "Started", "Details"], rows, ""), omission(tree));
+  const rows = tree.descendants.map((it) => [
+    branch(it),
+    statusBadge(it),
+    breakable(workflowName(it)),
+    age(it.started_ms),
+    it.finished_ms === null ? "" : lasting(it.finished_ms - it.started_ms),
+    html("span", { class: "brief" }, explanation(it)),
+  ]);
+  const headings = ["Session", "Status", "Workflow", "Started", "Took", "Details"];
+  return html("div", { class: "sessions" }, rows.length > 0 && table(headings, rows, ""), omission(tree));
 }
 
 /** The trees that the reader has opened in a list. */
