@@ -90,6 +90,8 @@ async function streams() {
     if (events.push(retracted || value) === 3) writeFileSync(join(directory, "finish"), "");
   }
   assert.deepEqual(events, ["token", true, "token"]);
+  const merged = await all(handle.stream(undefined, { children: true }));
+  assert.deepEqual(merged.map(({ session }) => session), [handle.id, handle.id, handle.id]);
 }
 
 async function control() {

@@ -2,6 +2,7 @@
 
 Here, the step of `throttled` asks for each delay in `value` once, in milliseconds. The scenario `policy` gives it two
 attempts. `heir` and `plain` return the priorities of their descendants; only `plain` does not inherit them.
+`labelling` returns the labels that its child, that child's step and it itself read.
 """
 
 import time
@@ -49,6 +50,18 @@ async def leaf(ctx: Context) -> int:
 @app.workflow
 async def heir(ctx: Context) -> list[int]:
     return [await ctx.call(leaf), await ctx.call(leaf, priority=0), *await ctx.call(plain)]
+
+
+@app.workflow
+async def labelled(ctx: Context) -> list[dict[str, str]]:
+    return [ctx.labels, await ctx.step("read", rekindle.labels)]
+
+
+@app.workflow
+async def labelling(ctx: Context) -> list[dict[str, str]]:
+    ctx.label("stage", "late")
+    await ctx.call(leaf, key="inherits")
+    return [*await ctx.call(labelled, key="overrides", labels={"plan": "paid"}, fair_key="own"), ctx.labels]
 
 
 @app.workflow(inherit_priority=False)

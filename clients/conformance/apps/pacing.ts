@@ -1,6 +1,6 @@
 /** Steps that name their retry delay, and children that get their parent's priority. See `apps/pacing.py`. */
 
-import { App, type Attempt, type Context, RetryAfter, TerminalError } from "rekindle";
+import { App, type Attempt, type Context, RetryAfter, TerminalError, labels } from "rekindle";
 
 import { Job } from "./job.js";
 
@@ -32,6 +32,15 @@ app.workflow("refunded", async (ctx: Context, input: ReturnType<Job["child"]>) =
 const LEAF = "pacing-typescript.leaf";
 
 app.workflow("leaf", async (ctx: Context) => ctx.priority);
+
+app.workflow("labelled", async (ctx: Context) => [ctx.labels, await ctx.step("read", labels)]);
+
+app.workflow("labelling", async (ctx: Context) => {
+  ctx.label("stage", "late");
+  await ctx.call(LEAF, null, { key: "inherits" });
+  const options = { key: "overrides", labels: { plan: "paid" }, fairKey: "own" };
+  return [...(await ctx.call<unknown[]>("pacing-typescript.labelled", null, options)), ctx.labels];
+});
 
 app.workflow("heir", async (ctx: Context) => [
   await ctx.call(LEAF),

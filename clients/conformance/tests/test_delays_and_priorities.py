@@ -1,4 +1,4 @@
-"""Retry delays that a step names, and priorities of children. See `apps/pacing.py`."""
+"""Retry delays that a step names, and the priorities, labels and turns of children. See `apps/pacing.py`."""
 
 import time
 from pathlib import Path
@@ -46,6 +46,16 @@ def test_a_compensation_is_retried_after_its_delay(throttled: Session) -> None:
     keys, times_ms = zip(*map(str.split, throttled.effects()), strict=True)
     assert len(keys) == 2 and len(set(keys)) == 1
     assert float(times_ms[1]) - float(times_ms[0]) > 1200
+
+
+def test_a_child_inherits_labels_and_its_turn_unless_the_call_overrides_them(cluster: Dev, language: str) -> None:
+    app = cluster.deploy(LANGUAGES[language].format("pacing"))
+    given = {"tenant": "ada", "plan": "free"}
+    handle = cluster.admin.start(f"{app}.labelling", key="ada", labels=given)
+    of_child = {"tenant": "ada", "plan": "paid", "stage": "late"}
+    assert completes(handle) == [of_child, of_child, given]
+    children = cluster.json("session", "tree", handle.id)["descendants"]
+    assert [(it["key"], it["fair_key"]) for it in children] == [("inherits", "ada"), ("overrides", "own")]
 
 
 def test_an_app_or_a_call_passes_a_priority_on(cluster: Dev, language: str) -> None:

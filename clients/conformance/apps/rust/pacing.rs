@@ -1,9 +1,10 @@
 //! Steps that name their retry delay, and children that get their parent's priority. See `apps/pacing.py`.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
-use rekindle_sdk::{App, Context, Error, Result, Retry, idempotency_key};
+use rekindle_sdk::{App, Context, Error, Result, Retry, idempotency_key, labels};
 
 use crate::job::Job;
 
@@ -40,6 +41,20 @@ async fn leaf(ctx: Context) -> Result<i32> {
     Ok(ctx.priority()?)
 }
 
+async fn labelled(ctx: Context) -> Result<Vec<BTreeMap<String, String>>> {
+    let of_step = ctx.step("read", || async { Ok(labels()?) }).await?;
+    Ok(vec![ctx.labels()?.clone(), of_step])
+}
+
+async fn labelling(ctx: Context) -> Result<Vec<BTreeMap<String, String>>> {
+    ctx.label("stage", "late")?;
+    ctx.child(LEAF, &()).key("inherits").call::<i32>().await?;
+    let child = ctx.child("pacing-rust.labelled", &()).key("overrides").label("plan", "paid").fair_key("own");
+    let mut read: Vec<BTreeMap<String, String>> = child.call().await?;
+    read.push(ctx.labels()?.clone());
+    Ok(read)
+}
+
 async fn heir(ctx: Context) -> Result<Vec<i32>> {
     let inherited: i32 = ctx.child(LEAF, &()).call().await?;
     let named: i32 = ctx.child(LEAF, &()).priority(0).call().await?;
@@ -62,6 +77,8 @@ pub(crate) async fn main() -> ExitCode {
         .workflow("refunded", refunded)
         .workflow("leaf", leaf)
         .workflow("heir", heir)
+        .workflow("labelled", labelled)
+        .workflow("labelling", labelling)
         .add_workflow(App::without_protocol("plain").inherit_priority(false).role("plain", plain))
         .run()
         .await

@@ -3,6 +3,7 @@
 mod clock;
 pub(crate) mod cluster;
 mod imports;
+mod inheritance;
 mod leases;
 mod limits;
 mod sessions;

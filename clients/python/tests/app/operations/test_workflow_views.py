@@ -34,6 +34,12 @@ def dev(tmp_path_factory):
             yield running
 
 
+@pytest.fixture(scope="module")
+def helpdesk(dev):
+    dev.deploy(APPS / "helpdesk" / "helpdesk.py")
+    return dev.admin
+
+
 def call(dev, token, path, method="GET", **headers):
     headers |= {"Authorization": f"Bearer {dev.token(token)}"} if token else {}
     return httpx.request(method, f"{dev.web}/api/v1{path}", headers=headers, trust_env=False, timeout=TIMEOUT)
@@ -51,6 +57,28 @@ def test_a_queued_session_names_only_holders_that_the_token_covers(dev):
     assert call(dev, "own", "/apps/counter/schemas").status_code == 403
     queued.terminate()
     holder.terminate()
+
+
+def test_a_token_sees_only_the_descendants_that_it_covers(dev, helpdesk, tmp_path):
+    dev.deploy(APPS / "helpdesk" / "portal.py")
+    dev.cli("cluster", "token", "create", "portal", tmp_path / "token", "--permission", "read", "--apps", "portal")
+    limited = {"Authorization": f"Bearer {(tmp_path / 'token').read_text().strip()}"}
+    handle = helpdesk.start("portal.visit", id="visit")
+    paused = until(lambda: handle.status().paused_descendant)
+
+    assert call(dev, "read", "/sessions/visit").json()["paused_descendant"] == paused
+    hidden = call(dev, None, "/sessions/visit", **limited).json()
+    assert (hidden["paused_descendant"], hidden["reason"]) == (None, "a descendant that this token may not read is paused")
+    assert [it["depth"] for it in call(dev, "read", "/sessions/visit/tree").json()["descendants"]] == [1, 2, 2, 3]
+    assert call(dev, None, "/sessions/visit/tree", **limited).json() == {"descendants": [], "truncated": False}
+    assert [it["id"] for it in call(dev, "read", "/sessions?search=visit&roots=true").json()["sessions"]] == ["visit"]
+
+    handle.terminate()
+    until(lambda: helpdesk.session(paused).status().finished)
+    for token, headers, expected in (("read", {}, {"welcome", "billing", "notifying"}), (None, limited, {"welcome"})):
+        lines = call(dev, token, "/sessions/visit/stream?children=true", **headers).text.splitlines()
+        events = [json.loads(line.removeprefix("data: ")) for line in lines if line.startswith("data: ")]
+        assert {it["payload"] for it in events[:-1] if not it["retracted"]} == expected
 
 
 def test_a_list_ends_before_a_time(dev):
@@ -384,3 +412,24 @@ def test_a_retried_step_needs_attention_and_earlier_rounds_are_folded(newsroom, 
     session.terminate()
     page.open(session)
     page.reads("the cluster secret", "#timeline")
+
+
+@pytest.mark.slow
+def test_a_paused_grandchild_is_two_clicks_from_the_list_of_roots(helpdesk, page):
+    ticket = helpdesk.start("helpdesk.ticket", id=f"ticket {MARKUP}", labels={"tenant": "ada"})
+    grandchild = until(lambda: ticket.status().paused_descendant)
+    page.click("Sessions")
+    page.reads("child paused", "#of-apps")
+    assert "helpdesk.refund" not in page.visible_text("#of-apps")
+
+    page.click("Show children")
+    page.reads("helpdesk.notify", "#of-apps")
+    page.check("roots")
+    page.click("refund:notify")
+    page.reads(grandchild, "h1")
+    page.reads("KeyError: 'locale'", "#diagnosis")
+
+    page.open(ticket)
+    page.reads("refund:notify", "#children")
+    page.check("parent")
+    ticket.terminate()
