@@ -186,6 +186,10 @@ pub enum Mutant {
     PostDeliveredAgain,
     /// A repair gives up an irreversible effect without a pause.
     RepairNeverPauses,
+    /// An agent does not report the roles for whose workers a session waits.
+    AbsentRoleNotAwaited,
+    /// A session of several services leaves its agent without storing its messages.
+    ReleasedWithoutMessages,
     /// A repair keeps an answer without an operator's decision.
     RepairKeepsAnswers,
     /// A resume keeps an answer that has arrived during the pause of a repair, without an operator's decision.

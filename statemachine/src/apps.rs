@@ -40,6 +40,11 @@ pub use self::views::runs;
 pub use self::views::successors;
 pub use self::views::waiting;
 
+pub mod absence {
+    pub use crate::apps::model::{Awaited, AwaitedRoles, Need, Rest, RestKind, Rests};
+    pub use crate::apps::views::outages::Outages;
+}
+
 pub mod checkpoints {
     pub use crate::apps::model::CheckpointRequest;
     pub use crate::apps::rules::supervision::checkpoint_requests::Checkpointing;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rekindle_statemachine::apps::absence::Outages;
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{Assignment, Finding, TRIAL_CODE_KEPT, ToAgent, ToLeader};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
@@ -37,11 +38,18 @@ pub(super) struct Trials<'a> {
     /// These queues need no bound: each holds only sessions that clients are waiting for.
     queues: BTreeMap<RevisionId, mpsc::UnboundedSender<Box<Assignment>>>,
     engines: JoinSet<()>,
+    outages: watch::Sender<Outages>,
 }
 
 impl<'a> Trials<'a> {
     pub(super) fn new(workplace: &'a Workplace, leader: mpsc::UnboundedSender<ToLeader>) -> Self {
-        Trials { workplace, leader, queues: BTreeMap::new(), engines: JoinSet::new() }
+        Trials {
+            workplace,
+            leader,
+            queues: BTreeMap::new(),
+            engines: JoinSet::new(),
+            outages: watch::Sender::default(),
+        }
     }
 
     /// Returns the directive unless it concerns a trial.
@@ -53,6 +61,10 @@ impl<'a> Trials<'a> {
                 if self.queues.get(&revision).is_none_or(|queue| queue.send(assignment).is_err()) {
                     drop(self.leader.send(ToLeader::Finding { revision, session, finding: None }));
                 }
+            }
+            ToAgent::Outages(outages) => {
+                self.outages.send_replace(outages.clone());
+                return Some(ToAgent::Outages(outages));
             }
             other => return Some(other),
         }
@@ -70,7 +82,7 @@ impl<'a> Trials<'a> {
             Actor::new(host, roster, Arc::clone(environment), store.clone(), tasks.clone(), <_>::default());
         let (queue, sessions) = mpsc::unbounded_channel();
         self.queues.insert(revision, queue);
-        let feeding = feed(inputs, (revision, spec), sessions, self.leader.clone());
+        let feeding = feed(inputs, (revision, spec), sessions, self.outages.subscribe(), self.leader.clone());
         self.engines.spawn(async move {
             tokio::select! {
                 () = actor.run(watch::channel(false).1) => {}
@@ -85,14 +97,21 @@ async fn feed(
     engine: mpsc::Sender<Input>,
     (revision, spec): (RevisionId, Arc<RevisionSpec>),
     mut sessions: mpsc::UnboundedReceiver<Box<Assignment>>,
+    mut outages: watch::Receiver<Outages>,
     leader: mpsc::UnboundedSender<ToLeader>,
 ) {
     let (sender, mut messages) = mpsc::unbounded_channel();
     let mut open = BTreeSet::new();
     drop(engine.send(Input::Connected(sender)).await);
     drop(engine.send(Input::Directives(vec![ToAgent::TrialCode(revision, spec)])).await);
+    outages.mark_changed();
     loop {
         tokio::select! {
+            biased;
+            Ok(()) = outages.changed() => {
+                let directive = ToAgent::Outages(outages.borrow_and_update().clone());
+                drop(engine.send(Input::Directives(vec![directive])).await);
+            }
             Some(assignment) = sessions.recv() => {
                 // A client's retry starts no second trial; it gets the result of the one in flight.
                 if open.insert(assignment.generation) {

@@ -197,6 +197,9 @@ pub(crate) struct SessionFilter {
     /// Only app sessions that no running workers can continue, in their own version or in the latest one
     #[arg(long)]
     pub(crate) stranded: bool,
+    /// Only app sessions that wait for a worker of one of their roles
+    #[arg(long)]
+    pub(crate) awaits_worker: bool,
     /// Only sessions of this version of their app, or with ROLE=VERSION of that role's service
     #[arg(long, value_name = "VERSION")]
     pub(crate) version: Option<String>,

@@ -85,7 +85,8 @@ fn table(apps: &[v1::AppInfo]) -> String {
             latest.map_or_else(|| "deleted".to_owned(), |latest| latest.number.to_string()),
             latest.map(|latest| text::time(latest.deployed_ms)).unwrap_or_default(),
             app.revisions.iter().map(|revision| revision.sessions).sum::<u64>().to_string(),
-            app.queued.to_string(),
+            // `app.queued` lacks the sessions that wait for an agent or a worker.
+            app.sessions.get("queued").copied().unwrap_or(app.queued).to_string(),
             times.collect::<Vec<_>>().join(", "),
             latest.map(|latest| latest.workflows.join(", ")).unwrap_or_default(),
         ]

@@ -32,7 +32,7 @@ const FIELDS: &str = "
     ClusterVerdict problems
     ClusterProblem code outage text hint
     Node id endpoint role matched_index heard_ms_ago
-    Agent id address live roles duty labels capacity blobs key_fingerprint
+    Agent id address live roles workers duty labels capacity blobs key_fingerprint
     AgentDetails agent roles
     AgentRole session role
     GetMetricsReply text
@@ -73,7 +73,7 @@ const FIELDS: &str = "
     AppQueryReply role
     AppListReply sessions next_page_token
     AppSession id app revision status started_ms finished_ms labels agent priority roles steps recoveries branches rollbacks
-    AppSession orphaned_steps orphaned_step_count resolved_steps workflow wakes_ms held_by stranded retrying version outdated
+    AppSession orphaned_steps orphaned_step_count resolved_steps workflow wakes_ms held_by stranded awaits_worker_since_ms retrying version outdated
     AppSession patches_off generation provenance cluster_labels parent has_children paused_descendant
     AppProvenance ancestors is_fork schedule
     AppAncestor id generation

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::absence::Outages;
 use rekindle_statemachine::apps::attachment::{ConnectionId, Service};
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
 use rekindle_statemachine::apps::directive::{Assignment, Finding, StreamEvent, ToAgent};
@@ -20,7 +21,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use super::app_stores::Stores;
 use super::app_streams::{Descendant, StreamBuffers};
 use super::app_trials::Trials;
-use super::app_workers::{Connections, Rollouts, Worker};
+use super::app_workers::{Connections, Rollouts, Stranded, Worker};
 use super::history_buffer::HistoryBuffer;
 use crate::runtime::lock;
 use crate::runtime::mutants::Mutant;
@@ -64,11 +65,9 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
-    /// Whether the agent has, or can start, a worker for every role of a session that follows `spec`, apart from the `dormant` ones.
-    pub(crate) fn serves(&self, spec: &RevisionSpec, binding: &Binding, dormant: &BTreeSet<&str>) -> bool {
-        let Some(services) = self.services.as_ref().filter(|_| spec.is_attached()) else { return true };
-        let has_worker = |role| services.iter().any(|service| binding.admits(service, spec, role));
-        spec.roles_with_code().all(|role| dormant.contains(role) || has_worker(role))
+    /// Whether the agent has, or can start, the workers for a session that follows `spec`.
+    pub(crate) fn serves(&self, spec: &RevisionSpec, binding: &Binding, outages: &Outages) -> bool {
+        self.services.as_ref().is_none_or(|services| outages.allow(spec, binding, services))
     }
 }
 
@@ -295,6 +294,24 @@ impl AppHub {
         let mut services = self.services_for_trials();
         services.retain(|service| service.candidate.is_none());
         services
+    }
+
+    /// The services that are down, as the agents have been told.
+    pub(crate) fn outages(&self) -> Arc<Outages> {
+        Arc::clone(&self.rollouts.outages.borrow())
+    }
+
+    pub(crate) fn set_outages(&self, outages: Outages) {
+        let earlier = self.outages();
+        if *earlier == outages {
+            return;
+        }
+        // A trial that has lacked a service need not wait for its retry.
+        let is_outdated =
+            |it: &Stranded| !it.differs && it.halt.is_none() && earlier.services(&it.app) != outages.services(&it.app);
+        self.rollouts.stranded().retain(|_, stranded| !is_outdated(stranded));
+        self.rollouts.outages.send_replace(Arc::new(outages));
+        self.work.notify_one();
     }
 
     /// Like [`AppHub::services`], but with the candidates.

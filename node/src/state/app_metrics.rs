@@ -40,6 +40,7 @@ fn by_status(app: &str, workflow: &str, status: Status) -> Labels<3> {
 pub(crate) struct AppMetrics {
     unfinished: Family<Labels<2>, Gauge>,
     stranded: Family<Labels<1>, Gauge>,
+    awaiting_worker: Family<Labels<2>, Gauge>,
     outdated_services: Family<Labels<3>, Gauge>,
     workers_absent: Family<Labels<1>, Gauge>,
     retry_age: Family<Labels<1>, Gauge>,
@@ -62,6 +63,7 @@ impl AppMetrics {
         let metrics = AppMetrics {
             unfinished: Family::default(),
             stranded: Family::default(),
+            awaiting_worker: Family::default(),
             outdated_services: Family::default(),
             workers_absent: Family::default(),
             retry_age: Family::default(),
@@ -81,6 +83,8 @@ impl AppMetrics {
         registry.register("sessions_unfinished", "Unfinished sessions, by app and status", metrics.unfinished.clone());
         let help = "Sessions that have no workers and cannot move to the latest revision; reported by the leader";
         registry.register("app_sessions_stranded", help, metrics.stranded.clone());
+        let help = "Sessions that wait for a worker of a role, also in the queue; reported by the leader";
+        registry.register("app_sessions_awaiting_worker", help, metrics.awaiting_worker.clone());
         let help =
             "Stranded sessions that wait for a service to get the protocol of a revision; reported by the leader";
         registry.register("app_service_outdated", help, metrics.outdated_services.clone());
@@ -163,6 +167,15 @@ impl AppMetrics {
         for ((app, service, revision), count) in outdated {
             let labels = [("app", app), ("service", service), ("revision", revision.to_string())];
             self.outdated_services.get_or_create(&labels).set(count);
+        }
+    }
+
+    /// `counts` are by app and role.
+    pub(crate) fn observe_awaited(&self, counts: BTreeMap<(String, String), usize>) {
+        self.awaiting_worker.clear();
+        for ((app, role), count) in counts {
+            let count = i64::try_from(count).unwrap_or(i64::MAX);
+            self.awaiting_worker.get_or_create(&[("app", app), ("role", role)]).set(count);
         }
     }
 

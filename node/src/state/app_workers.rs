@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use rekindle_statemachine::apps::absence::Outages;
 use rekindle_statemachine::apps::attachment::{Bearer, ConnectionId, RunId, Service};
 use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::apps::revision::RevisionId;
@@ -84,6 +85,7 @@ pub(crate) type OutdatedServices = BTreeMap<(String, String, u64), i64>;
 pub(crate) struct Rollouts {
     /// Signalled when a worker registers, connects or leaves.
     pub(crate) changes: watch::Sender<()>,
+    pub(crate) outages: watch::Sender<Arc<Outages>>,
     /// Held from choosing an app's latest revision until that is committed, so that an earlier choice cannot overtake a later one.
     /// For each app, it holds since when a workflow of that revision has had no worker.
     pub(crate) promotion: tokio::sync::Mutex<BTreeMap<String, Instant>>,

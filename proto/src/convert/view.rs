@@ -15,6 +15,7 @@ pub fn agent(agent: &Agent, roles: u64, live: bool, duty: Duty) -> v1::Agent {
         live,
         duty: duty.to_wire(),
         roles: u32::try_from(roles).unwrap_or(u32::MAX),
+        workers: 0,
         labels: agent.traits.labels.iter().cloned().collect(),
         capacity: agent.traits.capacity.unwrap_or(0),
         blobs: String::new(),

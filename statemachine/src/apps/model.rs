@@ -58,6 +58,7 @@ pub use self::rollback::{
     Rollbacks, Target,
 };
 pub use self::saved::Saved;
+pub use self::session::absence::{Awaited, AwaitedRoles, Need, Rest, RestKind, Rests};
 pub use self::session::activity::{Activity, BranchSummary, Deaths, Log};
 pub use self::session::binding::{Binding, Choice, Floor, Pin};
 pub(crate) use self::session::flow::{BucketId, Deficit, FlowState, Remnant};

@@ -10,6 +10,7 @@ pub mod forks;
 pub(crate) mod garbage;
 pub(crate) mod links;
 pub(crate) mod lookups;
+pub(crate) mod outages;
 pub(crate) mod quarantine;
 pub(crate) mod reach;
 pub(crate) mod records;

@@ -163,6 +163,8 @@ pub enum Feature {
     SeveralLimits,
     /// A client can replace the values of a limit, for one key or for all.
     LimitOverrides,
+    /// A session runs while one of its services has no workers, until it needs that service.
+    AbsentRoles,
     /// An operator can ask the roles of an app session for checkpoints.
     CheckpointRequests,
     /// A version can be a canary or be withdrawn, a start can choose one, and code without a version is ordered by its digest.
@@ -233,6 +235,7 @@ impl Feature {
             | Feature::Widening
             | Feature::SeveralLimits
             | Feature::LimitOverrides
+            | Feature::AbsentRoles
             | Feature::CheckpointRequests
             | Feature::Releases
             | Feature::ClientSchedules

@@ -65,6 +65,7 @@ layout! {
     extension: level, stable_keys, follows_eviction, rollbacks, workflow, public_url, trace, reruns if is_set,
         waits if is_set, binding if is_set, deaths if is_set, grants if is_set, holds_key if is_set,
         labels if is_set,
+        rests if is_set, awaited if is_set,
         deadline if is_set, priority if is_set, scheduled_at if is_set;
 }
 
@@ -96,21 +97,21 @@ layout! {
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
         traces, flow if is_set, relocations if is_set, earlier if is_set, successor if is_set, binding if is_set,
         deaths if is_set, grants if is_set, posts if is_set, provenance if is_set, has_unchecked_past if is_set,
-        holds if is_set, checkpoint if is_set, label_origins if is_set, has_children if is_set;
+        holds if is_set, checkpoint if is_set, awaited if is_set, rests if is_set, label_origins if is_set, has_children if is_set;
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, labels, provenance, apps, steps,
         timers, flow, traces, version, bytes, spilled_bytes, binding,
         outgoing_signals: posts, has_unchecked_past, label_origins,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause, holds },
-        placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants, checkpoint },
+        placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations, grants, checkpoint, awaited },
         signals: Signals { buffered: signals, count: signalled, inbox, successor },
         children: Children {
             parent, unfinished: children, refused: refused_children, dropped: dropped_children, has_started: has_children,
         },
         past: Past {
             input, roles, rollbacks, earlier,
-            activity: Activity { past_steps, reruns, branches, recoveries, recovered, deaths, log, timeline },
+            activity: Activity { past_steps, reruns, branches, recoveries, recovered, deaths, rests, log, timeline },
         },
     }
 }
@@ -158,6 +159,7 @@ const LEVEL_12: &[(Feature, Uses)] = &[
     (Feature::Inheritance, AppCommand::uses_inheritance),
     (Feature::CheckpointRequests, AppCommand::uses_checkpoint_requests),
     (Feature::Releases, AppCommand::uses_releases),
+    (Feature::AbsentRoles, AppCommand::uses_absent_roles),
     (Feature::ClientSchedules, AppCommand::uses_client_schedules),
     (Feature::SeveralLimits, AppCommand::uses_several_limits),
     (Feature::LimitOverrides, |command| matches!(command, AppCommand::OverrideLimit(_))),
@@ -222,6 +224,13 @@ impl AppCommand {
             AppCommand::Start(start) => start.choice.is_some(),
             AppCommand::Rollout(_, rollout) => rollout.uses_releases(),
             command => matches!(command, AppCommand::Release(_)),
+        }
+    }
+
+    fn uses_absent_roles(&self) -> bool {
+        match self {
+            AppCommand::Report(it) => it.records.iter().any(|it| matches!(it, Record::Awaited(_) | Record::Rests(_))),
+            command => matches!(command, AppCommand::Rollout(_, rollout) if rollout.uses_absent_roles()),
         }
     }
 

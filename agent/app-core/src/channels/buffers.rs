@@ -216,6 +216,30 @@ impl Channels {
         }
     }
 
+    /// Stores the retained messages of the senders that `has_code` accepts, for each channel whose messages all fit in `max_bytes`.
+    pub(crate) fn store_all(&mut self, has_code: impl Fn(RoleId) -> bool, max_bytes: usize, reporter: &mut Reporter) {
+        let mut room = max_bytes.saturating_sub(self.stored_bytes());
+        for (&(from, to), channel) in self.channels.iter_mut().filter(|((from, _), _)| has_code(*from)) {
+            let Some(left) = room.checked_sub(channel.bytes_to_store(0, channel.last())) else { continue };
+            room = left;
+            for message in channel.store_through(from, channel.last()) {
+                reporter.push(Record::Store { to, message });
+            }
+        }
+    }
+
+    /// Takes a recorded send without its payload. Returns false if the channel lacks that message.
+    pub(crate) fn skip_send(&self, track: &mut Track, network: &Network, transition: Transition<'_>) -> bool {
+        let to = transition.edge.action.peer;
+        let known = self.get(track.role, to).map_or(0, Channel::last);
+        let is_there = known > track.progress.sent.get(to) || self.is_closed(to);
+        if is_there {
+            track.follow(network, transition);
+            track.progress.sent.add(to);
+        }
+        is_there
+    }
+
     fn next_message(&self, track: &Track, from: RoleId) -> Option<(&Message, Ticket)> {
         self.get(from, track.role)?.message(track.progress.received.get(from) + 1)
     }

@@ -25,8 +25,8 @@ use super::late::Undoings;
 use super::parking::{self, ParkingLimits};
 use super::spread::Spread;
 use super::{
-    Effect, ProcessId, StepCounts, copies, editions, handover, inheritance, leases, outputs, places, remote, stalls,
-    stragglers, takeovers,
+    Effect, ProcessId, StepCounts, copies, editions, handover, inheritance, leases, outages, outputs, places, remote,
+    stalls, stragglers, takeovers,
 };
 use crate::journal::Violation;
 use crate::session::{Output, Session};
@@ -98,6 +98,7 @@ impl Engine {
             ToAgent::Revision(id, spec) | ToAgent::TrialCode(id, spec) => self.host.pools.add_revision(id, spec),
             ToAgent::Time(time) => self.catch_up(time.0.saturating_sub(now.0)),
             ToAgent::Vacate(session) => self.host.remnants.await_end(session),
+            ToAgent::Outages(outages) => outages::follow(&mut self.host, outages),
             ToAgent::Trial(assignment) => self.begin_trial(*assignment, now),
             ToAgent::Notify { session, epoch, notices } => self.notify((session, epoch), notices, now),
             ToAgent::Relocate { session, epoch, relocations } => {
@@ -239,6 +240,7 @@ impl Engine {
     fn remove(&mut self, generation: Generation, now: EntryTime) {
         let Some(mut hosted) = self.host.sessions.remove(&generation) else { return };
         self.host.attached.suspects.leave(generation);
+        self.host.attached.restarts.keep(generation, hosted.epoch, hosted.session.postponed_restarts());
         self.host.capacity.forget_session(generation);
         takeovers::depart(&mut self.host, &hosted);
         if let Some(deadline) = hosted.deadline.take() {
@@ -345,6 +347,7 @@ impl Engine {
         let process = self.host.pools.attach();
         self.host.attached.workers.insert(process, Worker { grant, stage: Stage::Serving });
         self.host.attached.check_soon();
+        self.host.dirty.extend(outages::affected(&self.host));
         process
     }
 
@@ -506,6 +509,7 @@ impl Engine {
         if self.host.sessions.get(&generation).is_some_and(|hosted| !hosted.spread.awaited.is_empty()) {
             return;
         }
+        outages::mark_roles(&mut self.host, generation, now);
         inheritance::serve_survivors(&mut self.host, generation, now);
         let (spreading, voting) =
             (remote::maintain_sites(&mut self.host, generation, now), copies::vote(&mut self.host, generation, now));

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::declared_name;
+use rekindle_statemachine::apps::absence::Outages;
 use rekindle_statemachine::apps::journal::Death;
 use rekindle_statemachine::apps::roles::Hosting;
 use rekindle_statemachine::apps::spread::Delegation;
@@ -46,6 +47,7 @@ pub(super) struct Host {
     pub(super) last_instance: u64,
     pub(super) pools: Pools,
     pub(super) attached: Attached,
+    pub(super) outages: Outages,
     pub(super) capacity: Capacity,
     pub(super) stalls: Stalls,
     pub(super) remnants: Remnants,

@@ -1,7 +1,8 @@
 //! Moves role instances away from attached workers that shut down or lose their lease, and onto newly connected ones.
 //!
-//! A session whose role has had no worker for 1 s returns to the queue, unless that would roll back a role which has
-//! one. If it then continues on another agent, its `start` has no `recovery`.
+//! A session whose role has had no worker here for 1 s returns to the queue, unless that would roll back a role which has
+//! one. If it then continues on another agent, its `start` has no `recovery`. A role whose service is [down](super::outages)
+//! starts no instance, and so sends no session back.
 
 use std::collections::{BTreeMap, BTreeSet};
 

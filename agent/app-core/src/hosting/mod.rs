@@ -12,6 +12,7 @@ mod hosted;
 mod inheritance;
 mod late;
 mod leases;
+mod outages;
 mod outputs;
 mod parking;
 mod places;

@@ -97,6 +97,16 @@ pub(super) fn welcome(host: &mut Host, process: &str, connection: ProcessId, now
             adopt(host, session, role, now);
         }
     }
+    // A role whose service was down has no instance that waits.
+    let with_grants =
+        host.sessions.iter().flat_map(|(id, it)| it.session.roles_with_grants().into_iter().map(|role| (*id, role)));
+    for (session, role) in with_grants.collect::<Vec<_>>() {
+        let hosted = host.sessions.get_mut(&session).filter(|it| it.roles[role.index()].instance.is_none());
+        let attempts = hosted.filter(|it| it.session.tolerates_absence()).and_then(|it| it.session.attempts(role, now));
+        if attempts.is_some_and(|attempts| attempts.has_lapsed_in(process)) {
+            adopt(host, session, role, now);
+        }
+    }
 }
 
 fn absent(host: &Host, applies: impl Fn(&Absence) -> bool) -> Vec<InstanceId> {

@@ -7,7 +7,7 @@ use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::ToWorker;
 
-use super::{Output, Session, attempts, external, inheritance, launch, relocation, reshaping, review, runner};
+use super::{Output, Session, absence, attempts, external, inheritance, launch, relocation, reshaping, review, runner};
 use crate::supervisor::checkpoints::{requests, stable_line};
 use crate::supervisor::effects::{compensation, discrepancies, doubts, unrecorded, untaken};
 use crate::supervisor::{Gate, Lifecycle, Role, Slot, Stores, branches, coded_roles, dependencies, failures, rollback};
@@ -35,6 +35,7 @@ impl Session {
             if self.residence.departure.is_none() {
                 self.slots.iter_mut().for_each(|slot| relocation::complete(slot, &self.env, &mut self.stores));
             }
+            absence::report(&self.slots, &self.env, &mut self.stores);
             self.residence.decide(&mut self.slots, &self.env, &mut self.stores);
         }
         if self.env.grants_attempts && !self.residence.is_closed() {
@@ -135,6 +136,7 @@ impl Session {
                     external::advance(slot, &self.env, &mut self.stores);
                     continue;
                 }
+                absence::replay(slot, &self.env, &mut self.stores);
                 branches::advance(slot, &self.env, &mut self.stores);
                 if slot.role.as_ref().is_some_and(|it| {
                     it.lifecycle == Lifecycle::Running && it.compensation.is_none() && !it.grants.is_suspended
@@ -152,6 +154,7 @@ impl Session {
                     }
                 }
             }
+            absence::assess(&mut self.slots, &self.env, &self.stores);
             if let Some(reason) = self.stores.calls.pause.clone() {
                 self.residence.release(Release::Paused { reason: truncated(reason), retry: None });
             } else if self.stores.calls.awaits_release() {
@@ -186,7 +189,8 @@ impl Session {
     fn deadline(&self) -> Option<EntryTime> {
         // A start that is overdue waits for a rollback's compensations.
         let is_open = matches!(compensation::gate(&self.slots, &self.stores.calls), Gate::Open);
-        let restarts = coded_roles(&self.slots).filter_map(Role::start_time).filter(|at| is_open || *at > self.env.now);
+        let served = coded_roles(&self.slots).filter(|role| !role.absence.is_unserved);
+        let restarts = served.filter_map(Role::start_time).filter(|at| is_open || *at > self.env.now);
         let commit = self.stores.checkpointer.schedule.deadline().filter(|_| !self.stores.reporter.is_behind());
         // A held role produces no event that would trigger another check of its pending checkpoint, so that needs a deadline.
         let held = self.slots.iter().filter(|slot| slot.is_held() || slot.has_stopped());

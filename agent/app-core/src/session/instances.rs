@@ -7,7 +7,7 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::FromWorker;
 use rekindle_wire::outcomes::Miss;
 
-use super::{Session, intake, runner};
+use super::{Session, absence, intake, runner};
 use crate::interactions::steps::outgoing_signals;
 use crate::journal::Violation;
 use crate::supervisor::effects::compensation;
@@ -102,6 +102,7 @@ impl Session {
 
     /// Handles a running instance that has violated the protocol or diverged from its journal.
     pub(super) fn reject(&mut self, id: RoleId, violation: Violation) {
+        self.slots[id.index()].role.iter_mut().for_each(|role| role.absence.rest = None);
         if self.slots[id.index()].role.as_ref().is_some_and(|role| role.instance.expects.is_some()) {
             self.disinherit(id, self.env.now);
         } else if !failures::cut_replay(
@@ -140,7 +141,11 @@ impl Session {
         let is_running = self.residence.is_running();
         let drained = if is_running { runner::drain(slot, &mut self.env, &mut self.stores) } else { Ok(()) };
         let violation = drained.err().map(Failure::Violation);
-        if let Some(failure) = violation.or(failure) {
+        let failure = violation.or(failure);
+        if self.stores.awaited.is_some() {
+            absence::note_rest(slot, &self.env, failure.as_ref());
+        }
+        if let Some(failure) = failure {
             self.fail(id, failure);
         }
     }

@@ -59,6 +59,7 @@ pub(super) fn launch(
         let is_due = role.start_time().is_some_and(|at| at <= env.now);
         let has_ended = role.is_dormant() || role.lifecycle == Lifecycle::Finished;
         let compensation = match &gate {
+            _ if role.absence.is_unserved => continue,
             // The role's next instance must not start before its journal is cut.
             Gate::Open if is_due && !(track.is_nondeterministic() && role.has_run && !track.is_retired()) => None,
             Gate::Only(its, step) if *its == track.role && (is_due || has_ended) => Some(step.clone()),

@@ -2,6 +2,7 @@
 //!
 //! On one agent, a role's next instance starts only after the previous one has confirmed `abort` or its process has exited.
 
+mod absence;
 mod advance;
 mod attachment;
 mod attempts;
@@ -114,6 +115,7 @@ impl Session {
         self.stores.inbox.withheld = fired;
         self.trial = Some(Box::default());
         self.env.grants_attempts = false;
+        self.stores.awaited = None;
     }
 
     pub(crate) fn is_trial(&self) -> bool {

@@ -14,13 +14,16 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::ToWorker;
 
 use super::departure::Departure;
-use super::{Output, external, inheritance, parking, reshaping};
+use super::{Output, absence, external, inheritance, parking, reshaping};
 use crate::channels::Channels;
 use crate::interactions::CallLog;
 use crate::journal::{Env, Reporter};
 use crate::supervisor::checkpoints::stable_line;
 use crate::supervisor::effects::compensation;
-use crate::supervisor::{Checkpointer, Lifecycle, Slot, Stores, branches, coded_roles, is_finished};
+use crate::supervisor::{Checkpointer, Lifecycle, Slot, Stores, awaits_worker, branches, coded_roles, is_finished};
+
+/// A session that waits for a worker leaves by then, whatever its app says. An outage could otherwise fill the agent.
+const MAX_ABSENCE_DELAY_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Residence {
@@ -160,6 +163,7 @@ impl Residence {
         let can_wake = slots.iter().any(|Slot { track, role, .. }| {
             branches::can_wake(track, env)
                 || match role {
+                    Some(role) if role.absence.can_wake(track) => true,
                     Some(role) => {
                         (!role.instance.sleeps.is_empty() || role.instance.awaits_permit())
                             && (is_stopping || !track.was_ended())
@@ -213,7 +217,8 @@ impl Residence {
             return None;
         }
         let events: usize = slots.iter().map(|slot| slot.track.len()).sum();
-        let delay = env.spec.evict_after_ms?.saturating_add(events as u64);
+        let limit_ms = awaits_worker(slots).then_some(MAX_ABSENCE_DELAY_MS);
+        let delay = env.spec.evict_after_ms.into_iter().chain(limit_ms).min()?.saturating_add(events as u64);
         let at = EntryTime(self.waiting_since?.0.saturating_add(delay));
         stable_line::is_settled(slots, calls).then_some(at)
     }
@@ -244,8 +249,11 @@ impl Residence {
                 || coded_roles(slots).all(|role| matches!(role.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished)))
         {
             let release = release.clone();
-            if stores.checkpointer.has_stable_line && !matches!(release, Release::Reshaped { .. }) {
-                stable_line::commit(slots, env, stores, true);
+            if !matches!(release, Release::Reshaped { .. }) {
+                if stores.checkpointer.has_stable_line {
+                    stable_line::commit(slots, env, stores, true);
+                }
+                absence::prepare_release(slots, env, stores);
             }
             stores.reporter.push_now(Record::Release(release));
             self.stage = Stage::Closed;

@@ -11,7 +11,7 @@ use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::launch::Identity;
 use super::residence::Residence;
-use super::{Session, lineage};
+use super::{Session, absence, lineage};
 use crate::channels::Channels;
 use crate::interactions::{CallLog, Inbox, Permits};
 use crate::journal::{Env, Recorder, Reporter, Track};
@@ -78,7 +78,9 @@ impl Session {
             .or_else(|| result?.saved().cloned())
             .unwrap_or_default();
         let timeline = Recorder::new(&spec);
+        let rules = Rules::of(assignment.level);
         let stores = Stores {
+            awaited: (rules.absent_roles && spec.spans_services()).then_some(assignment.awaited),
             reporter: Reporter::new(epoch, sequence, timeline, result),
             channels,
             checkpointer: Checkpointer::new(&spec, rollbacks.held_outputs().collect()),
@@ -87,7 +89,7 @@ impl Session {
             permits: Permits::default(),
         };
         let env = Env {
-            rules: Rules::of(assignment.level),
+            rules,
             grants_attempts: spec.is_attached(),
             holds_key: assignment.holds_key,
             generation,
@@ -119,6 +121,7 @@ impl Session {
             public_url,
         };
         let mut session = Session { identity, slots, env, stores, residence: Residence::default(), trial: None };
+        absence::restore(&mut session.slots, &session.env, &mut session.stores, assignment.rests);
         session.notify(assignment.notices);
         session.slots.iter().for_each(|slot| session.stores.inbox.skip_journaled(&slot.track));
         session

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::absence::Need;
 use rekindle_statemachine::apps::directive::{Finding, Prognosis};
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Policy;
@@ -114,6 +115,11 @@ impl Trial {
                 STANDSTILL_TIMEOUT_MS / 1000
             )));
         }
+        let is_missed = |slot: &&Slot| slot.role.as_ref().is_some_and(|it| it.absence.need == Some(Need::Messages));
+        if let Some(Slot { track, .. }) = slots.iter().find(is_missed) {
+            let name = env.network.role_name(track.role);
+            return Some(Finding::Unchecked(format!("its replay needs the messages of `{name}`, which has no worker")));
+        }
         if calls.state.is_rehearsal {
             return self.prognosis(slots, env, calls);
         }
@@ -135,7 +141,8 @@ impl Trial {
                     || end.limit.is_some_and(|at| at <= env.now)
                     || (has_handled && (end.position < track.progress.position || role.instance.runs_a_step()))
             });
-            is_settled &= continues || role.is_dormant() || role.lifecycle == Lifecycle::Finished;
+            let is_skipped = role.lacks_worker() && track.recorded().is_none();
+            is_settled &= continues || is_skipped || role.is_dormant() || role.lifecycle == Lifecycle::Finished;
         }
         is_settled.then_some(Finding::Compatible)
     }

@@ -15,7 +15,7 @@ use rekindle_wire::matching::MISTYPED_MEMO;
 
 use super::effects::{compensation, losses};
 use super::role::Setback;
-use super::{Lifecycle, NEVER, Slot, Stores, branches, dependencies};
+use super::{Lifecycle, NEVER, Slot, Stores, awaits_worker, branches, dependencies};
 use crate::interactions::Cancel;
 use crate::interactions::matching::RAISED_MEMO;
 use crate::journal::{Env, Reporter, Violation};
@@ -286,7 +286,7 @@ pub(crate) fn cut_replay(slot: &mut Slot, env: &Env, stores: &mut Stores, violat
 pub(crate) fn cut_starved_replays(slots: &mut [Slot], env: &Env, stores: &mut Stores) -> bool {
     let is_settled =
         |slot: &Slot| slot.is_blocked() && slot.role.as_ref().is_none_or(|it| !it.instance.is_out_of_credit());
-    if !env.cuts_replay || !slots.iter().all(is_settled) {
+    if !env.cuts_replay || !slots.iter().all(is_settled) || awaits_worker(slots) {
         return false;
     }
     let mut any = false;

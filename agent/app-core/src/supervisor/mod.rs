@@ -5,6 +5,7 @@
 //! *Let It Recover* and restarts those roles too. [`checkpoints`] provides the points at which roles can resume, and [`effects`] handles the
 //! steps that a rollback has left behind. The nodes check and store each decision in `statemachine/src/apps/rules/supervision/`.
 
+mod absence;
 pub(crate) mod branches;
 pub(crate) mod checkpoints;
 pub(crate) mod dependencies;
@@ -22,5 +23,5 @@ pub(crate) use self::checkpoints::commits::MAX_IMMEDIATE_BYTES;
 pub(crate) use self::effects::compensation::Gate;
 pub(crate) use self::failures::Failure;
 pub(crate) use self::role::{Compensation, Duty, Lifecycle, NEVER, Role};
-pub(crate) use self::slot::{Slot, coded_roles, is_finished};
+pub(crate) use self::slot::{Slot, awaits_worker, coded_roles, is_finished};
 pub(crate) use self::stores::Stores;

@@ -14,6 +14,7 @@ use rekindle_statemachine::apps::rollback::ledger::{round_of, split_id};
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{FromWorker, Restart, Settle, ToWorker};
 
+use super::absence::Absence;
 use super::{Candidate, CheckpointDemand, Checkpointer};
 use crate::channels::Channels;
 use crate::interactions::matching::Matcher;
@@ -44,6 +45,7 @@ pub(crate) struct Role {
     /// Set if the instance only settles or compensates a step.
     pub(crate) compensation: Option<Box<Compensation>>,
     pub(crate) outage_state: OutageState,
+    pub(crate) absence: Absence,
     /// The roles that it relies on.
     pub(crate) providers: Vec<RoleId>,
     /// Why its next instance starts, if that is a restart.
@@ -235,6 +237,7 @@ impl Role {
         self.instance.is_rolled_back = !matches!(self.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished);
         (self.instance.held, self.has_run, self.retracts_stream, self.repeats_logs) = (false, false, true, false);
         self.waited_at = None;
+        self.absence.rest = None;
         self.had_ended = false;
         self.has_finished = false;
         self.waits.clear();
@@ -265,8 +268,15 @@ impl Role {
         self.lifecycle == Lifecycle::Absent(NEVER)
     }
 
+    /// Whether it would start an instance if its service had a worker.
+    pub(crate) fn lacks_worker(&self) -> bool {
+        self.absence.is_unserved && matches!(self.lifecycle, Lifecycle::Absent(at) if at != NEVER)
+    }
+
     pub(crate) fn is_blocked(&self) -> bool {
         self.has_returned()
+            || self.lacks_worker()
+            || (self.absence.is_held_back && matches!(self.lifecycle, Lifecycle::Absent(_)))
             || self.is_dormant()
             || self.awaits_repetition()
             || (self.lifecycle == Lifecycle::Running && self.instance.is_idle())

@@ -1,6 +1,7 @@
 //! Everything that a session keeps for one role: its journal, its next checkpoint and, unless the role is external, the state of its code.
 
 use rekindle_protocol::network::{Network, Transition};
+use rekindle_statemachine::apps::absence::RestKind;
 use rekindle_statemachine::ids::EntryTime;
 
 use super::{Candidate, Lifecycle, Role};
@@ -43,6 +44,11 @@ impl Slot {
             || match &self.role {
                 None => track.progress.cursor.is_final(machine) || rests(),
                 Some(role) if role.has_returned() || track.was_ended() => true,
+                Some(role) if role.lacks_worker() => match role.absence.rest_at(track) {
+                    Some(RestKind::Returned | RestKind::Finished) => true,
+                    Some(RestKind::Receiving) => rests(),
+                    Some(RestKind::Waiting) | None => false,
+                },
                 Some(role) => {
                     (role.is_dormant() || (role.lifecycle == Lifecycle::Running && role.instance.only_receives()))
                         && rests()
@@ -59,7 +65,7 @@ impl Slot {
             Lifecycle::Absent(at) | Lifecycle::Draining(at) | Lifecycle::Aborting(at) => at <= now,
             Lifecycle::Finished => false,
         };
-        if is_coming && !instance.awaits_provider {
+        if is_coming && !instance.awaits_provider && !role.absence.is_unserved && !role.absence.is_held_back {
             return true;
         }
         instance.steps.update_all(
@@ -87,6 +93,11 @@ impl Slot {
 /// The roles that run code.
 pub(crate) fn coded_roles(slots: &[Slot]) -> impl Iterator<Item = &Role> {
     slots.iter().filter_map(|slot| slot.role.as_ref())
+}
+
+/// Whether a role has something to do, and its service has no workers.
+pub(crate) fn awaits_worker(slots: &[Slot]) -> bool {
+    coded_roles(slots).any(|role| role.absence.need.is_some())
 }
 
 /// Whether no role has anything left to do.

@@ -1,5 +1,7 @@
 //! The state that all roles of a session share, such as the message channels, the ledger of calls and the queue of records for the leader.
 
+use rekindle_statemachine::apps::absence::AwaitedRoles;
+
 use super::Checkpointer;
 use crate::channels::Channels;
 use crate::interactions::{CallLog, Inbox, Permits};
@@ -14,4 +16,6 @@ pub(crate) struct Stores {
     pub(crate) inbox: Inbox,
     pub(crate) permits: Permits,
     pub(crate) checkpointer: Checkpointer,
+    /// The awaited roles that the cluster has been told. `None` for a trial, and for a session that needs all its workers.
+    pub(crate) awaited: Option<AwaitedRoles>,
 }

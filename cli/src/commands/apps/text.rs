@@ -117,6 +117,14 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
         ("started", time(session.started_ms)),
         ("finished", if session.finished_ms > 0 { time(session.finished_ms) } else { String::new() }),
         ("step", session.retrying.as_ref().map(retry).unwrap_or_default()),
+        (
+            "waiting",
+            if session.awaits_worker_since_ms > 0 {
+                format!("for a worker, since {}", time(session.awaits_worker_since_ms))
+            } else {
+                String::new()
+            },
+        ),
         ("version", session.version.clone()),
         ("patches", session.patches_off.iter().map(|name| name.clone() + " off").collect::<Vec<_>>().join(", ")),
         ("agent", session.agent.clone()),

@@ -82,11 +82,19 @@ fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<()
 pub(crate) fn table(agents: &[Row]) -> String {
     let rows = agents.iter().map(|agent| {
         let live = if agent.live { "yes" } else { "no" };
-        let Row { agent, address, roles, duty, labels, capacity, .. } = agent;
+        let Row { agent, address, roles, workers, duty, labels, capacity, .. } = agent;
         let roles = capacity.map_or_else(|| roles.to_string(), |capacity| format!("{roles} of {capacity}"));
-        vec![agent.clone(), address.clone(), live.to_owned(), roles, (*duty).to_owned(), labels.join(" ")]
+        vec![
+            agent.clone(),
+            address.clone(),
+            live.to_owned(),
+            roles,
+            (*duty).to_owned(),
+            workers.to_string(),
+            labels.join(" "),
+        ]
     });
-    tabulate(&["AGENT", "ADDRESS", "LIVE", "ROLES", "DUTY", "LABELS"], rows)
+    tabulate(&["AGENT", "ADDRESS", "LIVE", "ROLES", "DUTY", "ATTACHED WORKERS", "LABELS"], rows)
 }
 
 fn assign(agent: &str, duty: Duty, waits: bool, global: &Global, output: &Output) -> Result<()> {

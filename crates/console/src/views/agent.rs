@@ -12,7 +12,10 @@ pub struct Row {
     pub address: String,
     /// Whether its lease is still valid.
     pub live: bool,
+    /// Those of the sessions that it runs now.
     pub roles: u32,
+    /// The attached ones.
+    pub workers: u32,
     pub duty: &'static str,
     pub labels: Vec<String>,
     /// The maximum number of its roles.
@@ -28,8 +31,8 @@ impl TryFrom<v1::Agent> for Row {
 
     fn try_from(agent: v1::Agent) -> Result<Self, EnumError> {
         let duty = Duty::from_wire(agent.duty)?.word();
-        let v1::Agent { id, address, live, roles, labels, capacity, key_fingerprint, .. } = agent;
+        let v1::Agent { id, address, live, roles, workers, labels, capacity, key_fingerprint, .. } = agent;
         let capacity = Some(capacity).filter(|capacity| *capacity > 0);
-        Ok(Row { agent: id, address, live, roles, duty, labels, capacity, key_fingerprint })
+        Ok(Row { agent: id, address, live, roles, workers, duty, labels, capacity, key_fingerprint })
     }
 }

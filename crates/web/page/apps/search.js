@@ -30,7 +30,8 @@ const NEEDS_ATTENTION = "paused,failed,timed_out";
 const STRANDED = "stranded";
 const RETRYING = "retrying";
 const ORPHANED = "orphaned";
-const CONDITIONS = [STRANDED, RETRYING, ORPHANED];
+const AWAITS_WORKER = "awaits_worker";
+const CONDITIONS = [STRANDED, AWAITS_WORKER, RETRYING, ORPHANED];
 /** A single failed attempt needs no attention yet. */
 const WORRYING_ATTEMPTS = 2;
 const PERIODS = [["", "any time"], ["900", "last 15 minutes"], ["3600", "last hour"], ["86400", "last day"], ["604800", "last week"]];
@@ -158,7 +159,7 @@ export class Search {
       { class: "filters", role: "search", onsubmit: (event) => event.preventDefault() },
       field("Id", input("search", "any part of an id")),
       field("App or workflow", select("app", [["", "all"], ...apps.map((name) => [name])])),
-      field("Status", select("status", [["", "all"], [NEEDS_ATTENTION, "needs attention"], ...CONDITIONS.map((name) => [name]), ...statuses])),
+      field("Status", select("status", [["", "all"], [NEEDS_ATTENTION, "needs attention"], ...CONDITIONS.map((name) => [name, name.replace("_", " ")]), ...statuses])),
       field("Version", input("version", "2, or role=7")),
       field("Labels", input("label", "name=value, …")),
       field("Children", select("children", [["", "in trees"], ["rows", "also as rows"]])),
@@ -230,17 +231,18 @@ async function load(filter, token) {
   const ofApps = listSessions.bind(null, filter, {});
   const attention = async () => {
     if (filter.status || search || token) return { rows: [], hasMore: false };
-    const [paused, failed, stranded, orphaned, retrying] = await Promise.all([
+    const [paused, failed, stranded, unserved, orphaned, retrying] = await Promise.all([
       ofApps("paused", ATTENTION + 1),
       ofApps("failed,timed_out", ATTENTION + 1),
       ofApps(STRANDED, ATTENTION + 1),
+      ofApps(AWAITS_WORKER, ATTENTION + 1),
       ofApps(ORPHANED, ATTENTION + 1),
       ofApps(RETRYING, PAGE),
     ]);
     // A failure cannot be resolved, so it leaves this section after a day.
     const recent = Date.now() - DAY_MS;
     const worrying = retrying.sessions.filter((it) => !it.stranded && (it.retrying?.attempts ?? 0) >= WORRYING_ATTEMPTS);
-    const kinds = [paused.sessions, failed.sessions.filter((it) => (it.finished_ms ?? Infinity) > recent), stranded.sessions, worrying, orphaned.sessions];
+    const kinds = [paused.sessions, failed.sessions.filter((it) => (it.finished_ms ?? Infinity) > recent), stranded.sessions, unserved.sessions, worrying, orphaned.sessions];
     const sessions = new Map(kinds.flatMap((kind) => kind.slice(0, ATTENTION)).map((it) => [it.id, it]));
     const rows = [...sessions.values()].map((it) => appRow(it));
     rows.sort((one, other) => Number(other.status === "paused") - Number(one.status === "paused") || other.started - one.started);

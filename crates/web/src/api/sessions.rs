@@ -219,6 +219,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
             "limit" => request.limit = value.parse().map_err(|_| invalid("a number"))?,
             "stranded" => request.stranded = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "retrying" => request.retrying = value.parse().map_err(|_| invalid("`true` or `false`"))?,
+            "awaits_worker" => request.awaits_worker = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "orphaned" => request.orphaned = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "roots" => request.roots = value.parse().map_err(|_| invalid("`true` or `false`"))?,
             "own_labels" => request.own_labels = value.parse().map_err(|_| invalid("`true` or `false`"))?,
@@ -233,7 +234,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
             }
             _ => {
                 let known = "app, status, label, search, since_ms, until_ms, ended_since_ms, ended_until_ms, limit, \
-                             page_token, stranded, retrying, orphaned, version, roots, own_labels";
+                             page_token, stranded, awaits_worker, retrying, orphaned, version, roots, own_labels";
                 return Err(ApiError::invalid(&format!("unknown parameter `{name}`, expected one of {known}")));
             }
         }

@@ -18,6 +18,7 @@ use rekindle_statemachine::apps::attachment::{ConnectionId, WorkerClaim, WorkerG
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::command::{Command, Rejection, Reply};
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Generation;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
@@ -117,7 +118,9 @@ impl AgentStream {
     /// Returns when the stream cannot continue.
     async fn serve(&mut self, mut incoming: Streaming<BatchPiece>) -> Option<()> {
         let mut clock_checks = self.service.replica.clock_check().completions();
+        let mut outages = self.service.replica.apps().rollouts.outages.subscribe();
         self.send_time().await?;
+        self.send_outages().await?;
         let sessions: BTreeSet<Generation> = self.service.replica.state().app_index().involving(&self.host).collect();
         self.direct(Changes { sessions: sessions.clone(), revisions: true, trials: Vec::new() }).await?;
         self.send(&[ToAgent::Synchronized(sessions)]).await?;
@@ -135,6 +138,7 @@ impl AgentStream {
                 biased;
                 _ = token_checks.tick(), if has_workers => self.dismiss_revoked().await?,
                 Ok(()) = clock_checks.changed() => self.send_time().await?,
+                Ok(()) = outages.changed() => self.send_outages().await?,
                 Some(answers) = proposals.next() => {
                     let answers: Option<Vec<ToAgent>> = answers;
                     self.send(&answers?).await?;
@@ -253,6 +257,15 @@ impl AgentStream {
             for directive in directives {
                 self.send(&[directive]).await?;
             }
+        }
+        Some(())
+    }
+
+    async fn send_outages(&self) -> Option<()> {
+        let replica = &self.service.replica;
+        let level = replica.state().level();
+        if level.has(Feature::AbsentRoles) {
+            self.send(&[ToAgent::Outages(Arc::unwrap_or_clone(replica.apps().outages()))]).await?;
         }
         Some(())
     }

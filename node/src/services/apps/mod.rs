@@ -272,12 +272,13 @@ impl v1::applications_server::Applications for AppsService {
         let network =
             sizes::for_start(&self.cluster, (&request.app, request.revision), preferred, &request.sizes).await?;
         let host = {
+            let outages = self.cluster.replica.apps().outages();
             let (hosts, state) = (self.cluster.replica.apps().hosts(), self.cluster.replica.state());
             state
                 .apps()
                 .resolve_for(&request.app, binding.holder(), choice.as_deref())
                 .ok()
-                .and_then(|(_, spec)| Placement::new(&state, hosts).choose(&id, spec, &binding))
+                .and_then(|(_, spec)| Placement::new(&state, hosts).despite(outages).choose(&id, spec, &binding))
         };
         let trace = TraceContext::parse(&request.traceparent, &request.tracestate);
         let flow = Flow { key: request.key, priority: request.priority, ..Flow::default() };

@@ -5,9 +5,9 @@
 //! All work is derived from the state, so the next leader finishes anything that this one leaves undone.
 
 pub(crate) mod children;
-pub(crate) mod demand;
 mod loading;
 pub(super) mod placement;
+mod returns;
 mod spreading;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep};
 use self::children::SizedChild;
 use self::loading::Loading;
 use self::placement::Placement;
+use self::returns::Returns;
 use super::archive;
 use super::schedules::agenda::Agenda;
 use super::workers::{promotion, rollout, runs};
@@ -52,6 +53,7 @@ pub(crate) struct Scheduler {
     cluster: ClusterService,
     is_full: bool,
     loading: Loading,
+    returns: Returns,
     agenda: Agenda,
     quarantine: Quarantine,
     /// The origin of the quarantine's clock, which must not jump like the time of applications.
@@ -64,6 +66,7 @@ impl Scheduler {
             cluster,
             is_full: false,
             loading: Loading::default(),
+            returns: Returns::default(),
             agenda: Agenda::default(),
             quarantine: Quarantine::default(),
             started: Instant::now(),
@@ -133,7 +136,12 @@ impl Scheduler {
         now: EntryTime,
     ) -> (Vec<AppCommand>, Option<EntryTime>) {
         self.loading.begin_round(state.apps(), self.cluster.capacity.wake_budget_bytes());
-        let mut commands = wakes_on(state, hosts, &mut self.loading, now);
+        let hub = self.cluster.replica.apps();
+        let outages = hub.outages();
+        let workers = || hub.workers().into_iter().map(|(_, worker)| worker).collect();
+        let (returned, next_return) = self.returns.plan((state.app_index(), &outages), workers, now);
+        let placement = Placement::new(state, hosts).despite(outages);
+        let mut commands = wakes_on(state, placement, returned, &mut self.loading, now);
         commands.extend(self.plan_vacated(state));
         let takeovers = state
             .apps()
@@ -155,7 +163,7 @@ impl Scheduler {
             self.agenda.plan(state, now, &mut commands)
         };
         let next_timer = state.app_index().next_due();
-        (commands, [next_timer, next_expiry, next_tick, next_vacated].into_iter().flatten().min())
+        (commands, [next_timer, next_expiry, next_tick, next_vacated, next_return].into_iter().flatten().min())
     }
 
     /// The commands for the remnants and the attached sessions of lost agents, once no worker of theirs can have a lease.
@@ -199,14 +207,21 @@ async fn start_children(cluster: ClusterService, children: Vec<SizedChild>) {
 /// The agents in `hosts` are assumed to satisfy every resource demand.
 pub fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppCommand> {
     let offers = hosts.into_iter().map(|host| Offer { host, resources: None, services: None }).collect();
-    wakes_on(state, offers, &mut Loading::unlimited(), now)
+    wakes_on(state, Placement::new(state, offers), Vec::new(), &mut Loading::unlimited(), now)
 }
 
 fn is_attached(state: &StateMachine, session: Generation) -> bool {
     state.apps().session(session).is_some_and(|session| state.apps().spec_of(session).is_attached())
 }
 
-fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, loading: &mut Loading, now: EntryTime) -> Vec<AppCommand> {
+/// `returned` are the sessions whose awaited roles have workers again.
+fn wakes_on(
+    state: &StateMachine,
+    mut placement: Placement<'_>,
+    returned: Vec<Generation>,
+    loading: &mut Loading,
+    now: EntryTime,
+) -> Vec<AppCommand> {
     let (apps, index) = (state.apps(), state.app_index());
     let mut due: BTreeSet<Generation> =
         index.due().take_while(|(at, _)| *at <= now).map(|(_, session)| session).take(BATCH).collect();
@@ -215,7 +230,7 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, loading: &mut Loading, now:
     // The state machine rejects queued sessions that are admitted out of order, so preserve their order.
     let mut woken: Vec<Generation> = due.iter().copied().collect();
     woken.extend(index.admissible(apps, now, BATCH).into_iter().filter(|session| due.insert(*session)));
-    let mut placement = Placement::new(state, hosts);
+    woken.extend(returned.into_iter().filter(|session| due.insert(*session)));
     // Sessions that no agent accepts stay at the front of the queue, so scan more than one batch.
     let front = |revision: RevisionId| match apps.revision(revision) {
         Some(revision) if revision.spec.constrains_placement() => BACKLOG_BATCH,
@@ -236,13 +251,12 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, loading: &mut Loading, now:
         let mut served = BTreeMap::new();
         let is_served = |session: &&Generation| {
             apps.session(**session).is_some_and(|it| {
-                let is_new_or_evicted = it.placement.is_new_or_evicted();
                 *served
-                    .entry((&it.workflow, &it.binding, is_new_or_evicted))
-                    .or_insert_with(|| placement.serves(apps.spec_of(it), &it.binding, is_new_or_evicted))
+                    .entry((&it.workflow, &it.binding))
+                    .or_insert_with(|| placement.serves(apps.spec_of(it), &it.binding))
             })
         };
-        if has_runs || revision.spec.protocols().any(|spec| placement.serves(spec, &Binding::default(), true)) {
+        if has_runs || revision.spec.protocols().any(|spec| placement.serves(spec, &Binding::default())) {
             ready.extend(waiting.filter(is_served).take(front(id)));
         }
     }

@@ -2,6 +2,7 @@
 
 pub(super) mod acceptance;
 mod adoption;
+pub(crate) mod awaited;
 mod borrowing;
 pub(super) mod candidates;
 pub(super) mod claims;

@@ -20,6 +20,7 @@ use crate::leases::Leases;
 use crate::raft::consensus::Consensus;
 use crate::raft::consensus::inspection::{LoggedEntry, RaftStatus};
 use crate::services::apps::sessions::search::open_steps_by_app;
+use crate::services::apps::workers::awaited;
 use crate::services::apps::workers::status::apps_without_workers;
 use crate::state::app_metrics::retry_candidates;
 use crate::state::capacity::Capacity;
@@ -111,6 +112,7 @@ impl Observer {
         let stranded = if leads { replica.apps().rollouts.stranded_by_app() } else { <_>::default() };
         let outdated = if leads { replica.apps().rollouts.outdated_services() } else { <_>::default() };
         replica.metrics().apps().observe_services(outdated);
+        replica.metrics().apps().observe_awaited(if leads { awaited::count(replica) } else { <_>::default() });
         let unserved = if leads { apps_without_workers(replica) } else { <_>::default() };
         let (applied, view, apps, active) = replica.with_state(|state, applied| {
             of_sessions.observe(state, now);

@@ -131,5 +131,8 @@ fn known(service: &ClusterService, state: &View, agent: &Agent, now: Instant) ->
     let live = !service.leases.is_over(&holder, now);
     let roles = app_roles(service, state, agent).count() as u64;
     let (blobs, key_fingerprint) = (service.leases.blobs(&holder), service.leases.key(&holder).fingerprint);
-    v1::Agent { blobs, key_fingerprint, ..view::agent(agent, roles, live, state.duty(&agent.id)) }
+    let attached = service.replica.apps().workers();
+    let workers = attached.iter().filter(|(host, worker)| host.agent == agent.id && !worker.is_leaving).count();
+    let workers = u32::try_from(workers).unwrap_or(u32::MAX);
+    v1::Agent { workers, blobs, key_fingerprint, ..view::agent(agent, roles, live, state.duty(&agent.id)) }
 }

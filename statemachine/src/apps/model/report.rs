@@ -3,6 +3,7 @@
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
+use super::session::absence::{AwaitedRoles, Rests, rest_bytes};
 use super::{
     Attempt, Change, Checkpoint, ChildRequest, Deaths, Entry, Event, Failures, GrantChange, Lifetime, LogLine, Note,
     OutgoingSignal, Payload, PermitChange, Progress, Question, Recovery, Retry, StopPoint, StoredMessage, TraceContext,
@@ -134,6 +135,10 @@ pub enum Record {
         number: u64,
         waits_for: Vec<String>,
     },
+    /// Replaces the roles for whose workers the session waits.
+    Awaited(AwaitedRoles),
+    /// Precedes the release of a session that has several services.
+    Rests(Rests),
 }
 
 /// What follows from the stop of a role, or of one of its tasks.
@@ -172,6 +177,7 @@ impl Record {
             Record::Log(line) => line.bytes(),
             Record::Note { note, .. } => note.bytes(),
             Record::Stop { .. } => 1024,
+            Record::Rests(rests) => rest_bytes(rests),
             Record::OutgoingSignal(post) => 1024 + post.signal.as_ref().map_or(0, |signal| signal.payload.size()),
             Record::Timeline { entries, .. } => entries.iter().map(Entry::bytes).sum(),
             _ => 256,

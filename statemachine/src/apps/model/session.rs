@@ -3,6 +3,7 @@
 //! The past of a waiting session may be [`offloaded`] to disk. Code that takes an [`AppSession`] has the past. Code that takes a
 //! [`SessionHead`] works for every session, and cannot name the past's fields.
 
+pub(crate) mod absence;
 pub(crate) mod activity;
 pub(crate) mod binding;
 pub(crate) mod flow;
@@ -303,7 +304,7 @@ impl AppSession {
         let outputs = self.past.roles.iter().flat_map(|role| &role.outputs.recent).map(Payload::size);
         let ledger = self.past.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
         let own = self.head_bytes() + self.past.input.size() + ledger;
-        let own = own + self.past.activity.timeline.bytes();
+        let own = own + self.past.activity.timeline.bytes() + absence::rest_bytes(&self.past.activity.rests);
         let own =
             own + self.past.earlier.iter().map(|copy| copy.encoded.len() + copy.overwritten.bytes()).sum::<usize>();
         self.bytes = (own + roles.chain(outputs).sum::<usize>()) as u64 + self.past.activity.log.bytes;

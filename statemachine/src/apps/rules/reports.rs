@@ -19,6 +19,7 @@ use super::supervision::{
 };
 use super::timeline::note_record;
 use super::{flow, grants, observations, outgoing_signals, stops};
+use crate::apps::model::session::absence::rest_bytes;
 use crate::apps::model::{
     AppEffect, AppSession, BranchSummary, Event, GrantChange, Pause, Phase, Record, Release, Report, RevisionSpec,
     Status, Stop,
@@ -125,6 +126,8 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::ChildTrace { .. }
         | Record::Straggling
         | Record::Checkpointing { .. }
+        | Record::Awaited(_)
+        | Record::Rests(_)
         | Record::OutgoingSignal(_)
         | Record::OutgoingSignalEnded(_)
         | Record::Recovery(_)
@@ -187,6 +190,11 @@ fn apply_record(
             }
         }
         Record::Checkpointing { number, waits_for } => checkpoint_requests::follow(session, *number, waits_for),
+        Record::Awaited(roles) => session.placement.await_roles(roles, now),
+        Record::Rests(rests) => {
+            let earlier = std::mem::replace(&mut session.past.activity.rests, rests.clone());
+            session.bytes += rest_bytes(rests).saturating_sub(rest_bytes(&earlier)) as u64;
+        }
         Record::Question { role, question } => {
             // A message that allows no answer is reported only for the comparison with an imported one.
             if !question.answers.is_empty() {
@@ -223,7 +231,9 @@ fn apply_record(
             {
                 reshaping::complete(session, spec, (*number, border), leaving);
             }
-            if let Some(rollbacks) = &mut session.past.rollbacks {
+            // An operator's consent may be meant for the replay of a role that has had no worker yet.
+            let keeps_consent = session.placement.awaited.is_some() && matches!(release, Release::Evicted { .. });
+            if let Some(rollbacks) = session.past.rollbacks.as_mut().filter(|_| !keeps_consent) {
                 rollbacks.accepts_divergence = false;
                 rollbacks.all_replays().for_each(|replays| replays.may_reorder &= *release == Release::Moved);
             }

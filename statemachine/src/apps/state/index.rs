@@ -1,6 +1,7 @@
 //! Indexes of the sessions that are due, queued, and assigned to each agent. They are derived from the sessions and never stored.
 
 use std::borrow::Borrow;
+use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +24,8 @@ pub struct AppIndex {
     delegated: BTreeMap<Host, BTreeSet<Generation>>,
     unplaced: BTreeSet<Generation>,
     bound: BTreeMap<Binding, BTreeSet<Generation>>,
+    /// By app and role, with their priorities.
+    awaiting: BTreeMap<(String, String), BTreeSet<(Reverse<i32>, Generation)>>,
     sizing: BTreeSet<Generation>,
     /// By ancestor, which may have finished.
     paused_descendants: BTreeMap<Generation, BTreeSet<Generation>>,
@@ -80,6 +83,14 @@ impl AppIndex {
         for (keys, is_added) in changes(|old, new| old.binding == new.binding) {
             if *keys.binding != Binding::default() {
                 set_in(&mut self.bound, &*keys.binding, keys.generation, is_added);
+            }
+        }
+        for (keys, is_added) in
+            changes(|old, new| old.awaited == new.awaited && old.flow.priority() == new.flow.priority())
+        {
+            let place = (Reverse(keys.flow.priority()), keys.generation);
+            for role in &keys.awaited {
+                change_entry(&mut self.awaiting, (app.to_owned(), role.clone()), |all| set(all, place, is_added));
             }
         }
         for (keys, is_added) in changes(|old, new| old.has_unplaced_seats == new.has_unplaced_seats) {
@@ -174,6 +185,11 @@ impl AppIndex {
     /// The sessions that have a pin or the version of a service, by their binding.
     pub fn bound(&self) -> impl Iterator<Item = (&Binding, &BTreeSet<Generation>)> {
         self.bound.iter()
+    }
+
+    /// By app and role, the sessions on no agent that wait for a worker: the highest priority first, and then the oldest.
+    pub fn awaiting(&self) -> impl Iterator<Item = (&(String, String), impl ExactSizeIterator<Item = Generation>)> {
+        self.awaiting.iter().map(|(role, sessions)| (role, sessions.iter().map(|(_, session)| *session)))
     }
 
     /// Agents that have sessions or delegations. Their leases may have ended.

@@ -18,6 +18,8 @@ pub(crate) struct Keys<'a> {
     pub(super) delegates: Vec<Host>,
     pub(super) binding: Cow<'a, Binding>,
     pub(super) flow: Cow<'a, SessionFlow>,
+    /// The roles for whose workers it waits on no agent.
+    pub(super) awaited: Vec<String>,
     pub(super) is_admitted: bool,
     pub(super) has_unplaced_seats: bool,
     pub(super) has_sized_children: bool,
@@ -29,6 +31,7 @@ pub(crate) struct Keys<'a> {
 
 impl<'a> Keys<'a> {
     pub(crate) fn of(session: &'a SessionHead) -> Self {
+        let is_waiting = session.lifecycle.phase == Phase::Waiting;
         Keys {
             generation: session.generation,
             workflow: Cow::Borrowed(&session.workflow),
@@ -39,6 +42,7 @@ impl<'a> Keys<'a> {
             delegates: session.placement.delegations().iter().map(|it| it.share.host.clone()).collect(),
             binding: Cow::Borrowed(&session.binding),
             flow: Cow::Borrowed(&session.flow),
+            awaited: session.placement.awaited_roles().filter(|_| is_waiting).cloned().collect(),
             is_admitted: session.lifecycle.admitted,
             has_unplaced_seats: session.placement.unplaced().next().is_some(),
             has_sized_children: session.children.sized().next().is_some(),
@@ -60,6 +64,7 @@ impl<'a> Keys<'a> {
             delegates: self.delegates,
             binding: Cow::Owned(self.binding.into_owned()),
             flow: Cow::Owned(self.flow.into_owned()),
+            awaited: self.awaited,
             is_admitted: self.is_admitted,
             has_unplaced_seats: self.has_unplaced_seats,
             has_sized_children: self.has_sized_children,

@@ -26,7 +26,8 @@ pub fn for_start(
     let Some((current, latest)) = apps.latest(app).filter(|_| !(asked.is_empty() && canaries.is_empty())) else {
         return Ok(None);
     };
-    let services = services();
+    let mut services = services();
+    services.extend(apps.rollout(app).map(|rollout| rollout.expected_services(app, &services)).unwrap_or_default());
     let usual = Choice { revision: current, versions: BTreeMap::new() };
     let mut choice = usual.clone();
     for (version, _) in canaries.into_iter().filter(|(version, canary)| lot(id, &version.name) < canary.share) {

@@ -10,8 +10,10 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::attachment::{ConnectionId, WorkerClaim, WorkerGrant, WorkerRefusal};
+use super::outages::Outages;
 use crate::apps::model::interactions::outgoing_signals::Receipt;
 use crate::apps::model::interactions::permits::Grant;
+use crate::apps::model::session::absence::{AwaitedRoles, Rests};
 use crate::apps::model::session::placement::{Permit, Stage};
 use crate::apps::model::{
     AppSession, Binding, CheckpointRequest, Cut, DEADLINE_KEY, Deaths, DelegationId, Event, FiredTimer, Journal,
@@ -70,6 +72,8 @@ pub enum ToAgent {
     Worker(ConnectionId, Result<WorkerGrant, WorkerRefusal>),
     /// From level 8. Follows each notification about a session that has a pin.
     Pin(Generation, Box<Pin>),
+    /// From level 12. Begins each stream, and follows each change.
+    Outages(Outages),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,6 +183,8 @@ pub struct Assignment {
     pub waits: BTreeMap<RoleId, OpenWaits>,
     pub binding: Binding,
     pub deaths: BTreeMap<RoleId, Deaths>,
+    pub rests: Rests,
+    pub awaited: AwaitedRoles,
     pub grants: StepGrants,
     /// Whether `max_concurrent_per_key` applies to it. Set from [`Feature::Grants`] on.
     pub holds_key: bool,
@@ -244,6 +250,8 @@ impl From<&AppSession> for Assignment {
             trace: session.traces.parent().cloned(),
             binding: session.binding.clone(),
             deaths: session.past.activity.deaths.clone(),
+            rests: session.past.activity.rests.clone(),
+            awaited: session.placement.awaited.as_ref().map(|it| it.roles.clone()).unwrap_or_default(),
             reruns: if session.placement.rules().reruns {
                 session.past.activity.reruns.clone()
             } else {
@@ -310,6 +318,7 @@ impl Assignment {
         }
         for cut in cuts {
             self.waits.remove(&cut.role);
+            self.rests.remove(&cut.role);
             if let Some((rollbacks, journal)) = self.rollbacks.as_mut().zip(self.journals.get(cut.role.index())) {
                 let calls = &mut rollbacks.of(cut.role).calls;
                 calls.retain(|_, call| call.signature.is_none() || call.position < cut.to);

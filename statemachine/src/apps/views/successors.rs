@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::outages::Outages;
 use crate::apps::model::revision::attached::Service;
-use crate::apps::model::{Binding, Phase, RevisionId, SessionHead};
+use crate::apps::model::{Binding, Phase, RevisionId, RevisionSpec, SessionHead};
 use crate::apps::state::Apps;
 use crate::ids::EntryTime;
 
@@ -18,21 +19,28 @@ pub fn is_withdrawn(apps: &Apps, session: &SessionHead) -> bool {
     spec.roles_with_code().any(is_withdrawn)
 }
 
-/// The revision and binding for the session's trial. `None` if it has workers, or has to wait.
+/// The revision and binding for the session's trial. `None` if it has workers, or has to wait. A role whose service is down keeps its
+/// version.
 pub fn destination(
     apps: &Apps,
     session: &SessionHead,
-    services: &[Arc<Service>],
+    (services, outages): (&[Arc<Service>], &Outages),
     now: EntryTime,
 ) -> Option<(RevisionId, Binding)> {
     let spec = apps.spec_of(session);
-    if session.binding.is_served(spec, services) {
+    if outages.allow(spec, &session.binding, services) {
         return None;
     }
+    let is_down = |role: &str| outages.excuses(spec, &session.binding, role);
     let mut binding = session.binding.for_any_version();
+    binding.versions.extend(session.binding.versions.clone().into_iter().filter(|(role, _)| is_down(role)));
+    let is_served = |next: &RevisionSpec, binding: &Binding| {
+        outages.allow(next, binding, services)
+            && (session.placement.epoch.0 == 0 || outages.are_kept((spec, &session.binding), (next, binding)))
+    };
     let holder = session.binding.holder().filter(|pin| pin.app == spec.app);
     let target = match holder.and_then(|pin| pin.revision) {
-        _ if binding.is_served(spec, services) => session.revision,
+        _ if is_served(spec, &binding) => session.revision,
         Some(own) => own,
         None => apps.latest(&spec.app)?.0,
     };
@@ -49,13 +57,13 @@ pub fn destination(
     };
     let leaders = spec.attached.as_ref().zip(next.attached.as_ref());
     let leaders = leaders.filter(|(from, to)| !from.is_from_run && !to.is_from_run);
-    if !binding.is_served(next, services)
+    if !is_served(next, &binding)
         || leaders.is_some_and(|(from, to)| !may_move(&from.roles, &from.version, &to.version))
     {
         return None;
     }
     for role in next.roles_with_code().filter(|role| next.is_attached() && next.version_of(role).is_none()) {
-        let Some(bound) = session.binding.versions.get(role) else { continue };
+        let Some(bound) = session.binding.versions.get(role).filter(|_| !is_down(role)) else { continue };
         let rank = |service: &Service| rollout.map(|rollout| rollout.rank(&service.version, &service.roles));
         let able = services.iter().filter(|service| binding.admits(service, next, role));
         let is_eligible = |service: &Service| rollout.is_none_or(|it| it.is_eligible(&service.version, &service.roles));

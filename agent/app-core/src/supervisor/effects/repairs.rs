@@ -109,6 +109,9 @@ fn is_quiet(slots: &[Slot], env: &Env, calls: &CallLog) -> bool {
         coded_roles(slots).any(|role| discrepancies::timeout_of(role, env, calls).is_some_and(|at| at <= env.now));
     slots.iter().all(|slot| {
         let Some(role) = slot.role.as_ref().filter(|it| !it.has_returned() && !it.is_dormant()) else { return true };
+        if role.lacks_worker() {
+            return role.absence.need.is_none() && slot.track.recorded().is_none();
+        }
         let had_ended = |key: &str| calls.call(slot.track.role, key).is_some_and(Call::has_claimed_outcome);
         let is_waiting =
             (role.is_blocked() || role.instance.runs_a_step()) && !role.instance.awaits_repeated_end(had_ended);

@@ -68,7 +68,7 @@ pub(crate) async fn matches(
 ) -> Result<Matches> {
     // An earlier release would ignore the filter, and a bulk command would then act on more sessions.
     let newer_filter = filter.version.as_ref().map(|_| "--version").or(filter.roots.then_some("--roots"));
-    if let Some(flag) = newer_filter
+    if let Some(flag) = newer_filter.or(filter.awaits_worker.then_some("--awaits-worker"))
         && client.get_status(v1::GetStatusRequest::default()).await?.level < Feature::Releases.since().0
     {
         anyhow::bail!(
@@ -82,6 +82,7 @@ pub(crate) async fn matches(
             labels: filter.label.iter().cloned().collect(),
             search: filter.search.clone().unwrap_or_default(),
             stranded: filter.stranded,
+            awaits_worker: filter.awaits_worker,
             version: filter.version.clone().unwrap_or_default(),
             retrying: filter.retrying,
             roots: filter.roots,

@@ -227,15 +227,21 @@ pub(crate) async fn replay(
         return Ok(if is_new { Finding::Compatible } else { finding });
     }
     let services = cluster.replica.apps().services_for_trials();
+    // A move of the other services needs no replay of one that is down.
+    let outages = cluster.replica.apps().outages();
+    let is_kept = |old: &SessionHead| outages.are_kept((apps.spec_of(old), &old.binding), (workflow, &session.binding));
+    let may_skip =
+        rewind.is_none() && !workflow.has_candidate() && apps.session(session.generation).is_some_and(is_kept);
+    let outages = if may_skip { outages } else { Arc::default() };
     let host = {
         let (hosts, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
         if state.agents().next().is_none() {
             return unchecked("the cluster has no agent to replay it");
         }
-        if !session.binding.is_served(workflow, &services) {
+        if !outages.allow(workflow, &session.binding, &services) {
             return unchecked("the revision has no attached workers to replay it");
         }
-        Placement::new(&state, hosts).choose(&session.id, workflow, &session.binding)
+        Placement::new(&state, hosts).despite(outages).choose(&session.id, workflow, &session.binding)
     };
     let mut assignment = Assignment { revision, network: Some(network), ..Assignment::at_level(session, level) };
     assignment.rewind(rewind.unwrap_or(&Rollback::default()));

@@ -4,8 +4,10 @@
 //! one is applied. So the same free resources are never allocated twice.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::absence::Outages;
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::limits::SESSIONS_PER_AGENT;
 use rekindle_statemachine::apps::resources::{self, Resources};
@@ -15,7 +17,6 @@ use rekindle_statemachine::apps::session::{Binding, SessionHead};
 use rekindle_statemachine::apps::spread::{self, Place, Seat, Share};
 use rekindle_statemachine::ids::{AgentId, SessionId, SessionSecret};
 
-use super::demand::dormant_roles;
 use super::spreading::{Target, distribute, has_label, subtract};
 use crate::state::app_hub::Offer;
 
@@ -25,6 +26,7 @@ pub(crate) struct Placement<'a> {
     agents: Vec<Candidate>,
     /// Demands that fit on no agent.
     unmet: BTreeSet<Resources>,
+    outages: Arc<Outages>,
 }
 
 /// An agent that may receive sessions. Its load and free resources include the placements made so far in this round.
@@ -84,7 +86,12 @@ impl<'a> Placement<'a> {
     pub(crate) fn new(state: &'a StateMachine, attached: Vec<Offer>) -> Self {
         let candidate = |offer: Offer| Candidate { load: state.app_index().load(&offer.host), offer, free: None };
         let agents = attached.into_iter().map(candidate).filter(|agent| agent.load < SESSIONS_PER_AGENT).collect();
-        Placement { state, agents, unmet: BTreeSet::new() }
+        Placement { state, agents, unmet: BTreeSet::new(), outages: Arc::default() }
+    }
+
+    /// Lets sessions run without the services that are down.
+    pub(crate) fn despite(self, outages: Arc<Outages>) -> Self {
+        Placement { outages, ..self }
     }
 
     pub(crate) fn has_capacity(&self) -> bool {
@@ -92,30 +99,19 @@ impl<'a> Placement<'a> {
     }
 
     /// Whether some agent has the workers for a session that follows `spec`.
-    pub(crate) fn serves(&self, spec: &RevisionSpec, binding: &Binding, is_new_or_evicted: bool) -> bool {
-        let dormant = self.dormant(spec, binding, is_new_or_evicted);
-        self.agents.iter().any(|agent| agent.offer.serves(spec, binding, &dormant))
-    }
-
-    fn dormant<'s>(&self, spec: &'s RevisionSpec, binding: &Binding, is_new_or_evicted: bool) -> BTreeSet<&'s str> {
-        if !is_new_or_evicted || !spec.has_several_services() {
-            return BTreeSet::new();
-        }
-        let offered =
-            self.agents.iter().flat_map(|agent| agent.offer.services.iter().flat_map(|services| services.iter()));
-        dormant_roles(self.state.apps(), (spec, binding), &offered.cloned().collect::<Vec<_>>())
+    pub(crate) fn serves(&self, spec: &RevisionSpec, binding: &Binding) -> bool {
+        self.agents.iter().any(|agent| agent.offer.serves(spec, binding, &self.outages))
     }
 
     /// The least loaded agent that accepts a session without resources.
     pub(crate) fn choose(&mut self, session: &SessionId, spec: &RevisionSpec, binding: &Binding) -> Option<Host> {
-        self.choose_for(session, (spec, binding), &BTreeSet::new(), None)
+        self.choose_for(session, (spec, binding), None)
     }
 
     fn choose_for(
         &mut self,
         session: &SessionId,
         (spec, binding): (&RevisionSpec, &Binding),
-        dormant: &BTreeSet<&str>,
         wanted: Option<&AgentId>,
     ) -> Option<Host> {
         let state = self.state;
@@ -123,7 +119,7 @@ impl<'a> Placement<'a> {
         let able = able.filter(|it| {
             state.accepts(&it.offer.host, session)
                 && it.has_labels(state, &spec.roles)
-                && it.offer.serves(spec, binding, dormant)
+                && it.offer.serves(spec, binding, &self.outages)
         });
         let agent = able.min_by_key(|agent| (!agent.is(wanted), agent.load))?;
         agent.load += 1;
@@ -145,7 +141,7 @@ impl<'a> Placement<'a> {
         self.agents.retain_mut(|it| {
             let accepts = is_allowed(&it.offer.host) && state.accepts(&it.offer.host, &session.id);
             accepts
-                && it.offer.serves(spec, &session.binding, &BTreeSet::new())
+                && it.offer.serves(spec, &session.binding, &self.outages)
                 && it.has_labels(state, roles)
                 && it.fits(state, &demand)
         });
@@ -161,8 +157,7 @@ impl<'a> Placement<'a> {
         let spec = state.apps().spec_of(session);
         let wanted = session.placement.destinations().next().map(|(_, agent)| agent);
         if demand.is_empty() {
-            let dormant = self.dormant(spec, &session.binding, session.placement.is_new_or_evicted());
-            return self.choose_for(&session.id, (spec, &session.binding), &dormant, wanted);
+            return self.choose_for(&session.id, (spec, &session.binding), wanted);
         }
         if self.unmet.contains(&demand) {
             return None;

@@ -22,6 +22,7 @@ use rekindle_statemachine::ids::{Generation, SessionId};
 use super::{lookup, stored, waiting};
 use crate::raft::history::HistoryStore;
 use crate::raft::history::search_index::Candidates;
+use crate::services::apps::workers::awaited::Workforce;
 use crate::services::apps::workers::status;
 use crate::services::cluster::history::unreadable;
 use crate::services::cluster::{ClusterService, stopping};
@@ -58,11 +59,22 @@ pub(crate) async fn sessions(
     let workflow = workflow.to_owned();
     request.app = app.to_owned();
     let stranded = request.stranded.then(|| cluster.replica.apps().rollouts.stranded().keys().copied().collect());
+    let workforce = request.awaits_worker.then(|| Workforce::of(cluster.replica.apps()));
     let relatives = Relatives {
         runs_of: request.runs_of.iter().cloned().collect(),
         descendants_of: request.descendants_of.iter().cloned().collect(),
     };
-    let search = Search { apps, access: access.clone(), request, workflow, limit, stranded, relatives, names_original };
+    let search = Search {
+        apps,
+        access: access.clone(),
+        request,
+        workflow,
+        limit,
+        stranded,
+        workforce,
+        relatives,
+        names_original,
+    };
     let page = move || {
         let finished = search.finished(&store, newest).map_err(unreadable)?;
         let stored = search.stored(&state, newest);
@@ -110,6 +122,8 @@ struct Search {
     limit: usize,
     /// If set, only these sessions match.
     stranded: Option<BTreeSet<Generation>>,
+    /// If set, only the sessions that wait for a worker match.
+    workforce: Option<Workforce>,
     /// Unless it is empty, only these sessions match.
     relatives: Relatives,
     /// The requested `forked_from` is a session's id, which is no secret. It finds the forks from before feature level 11.
@@ -157,13 +171,16 @@ impl Search {
             workflow: String::new(),
             limit: MAX_PAGE,
             stranded: None,
+            workforce: None,
             relatives: Relatives::default(),
             names_original: false,
         }
     }
 
     fn wants(&self, finished: bool) -> bool {
-        if (finished && self.request.retrying) || self.stranded.as_ref().is_some_and(|it| finished || it.is_empty()) {
+        if (finished && (self.request.retrying || self.request.awaits_worker))
+            || self.stranded.as_ref().is_some_and(|it| finished || it.is_empty())
+        {
             return false;
         }
         if !finished && self.request.needs_end() {
@@ -238,6 +255,10 @@ impl Search {
                 )
                 && (!self.request.orphaned || session.past.open_step_count() > 0)
                 && (!self.request.retrying || Retrying::of(session).is_some())
+                && self
+                    .workforce
+                    .as_ref()
+                    .is_none_or(|it| !it.awaited_by(session, self.apps.spec_of(session)).is_empty())
                 && let Some(revision) = revision.seen_by(session)
                 && self.matches_version(|| session.binding.named_versions(&revision.spec))
             {
@@ -253,6 +274,7 @@ impl Search {
         if request.orphaned
             || request.retrying
             || request.stranded
+            || request.awaits_worker
             || !request.labels.is_empty()
             || !self.relatives.is_empty()
         {

@@ -52,7 +52,8 @@ impl Passed {
         let spec =
             state.apps().revision(*revision).zip(session).and_then(|(it, session)| it.spec.successor(session).ok());
         let spec = spec.filter(|spec| !spec.constrains_placement());
-        let host = spec.and_then(|spec| Placement::new(&state, hosts).choose(id, spec, binding));
+        let outages = cluster.replica.apps().outages();
+        let host = spec.and_then(|spec| Placement::new(&state, hosts).despite(outages).choose(id, spec, binding));
         for transfer in transfers {
             transfer.host.clone_from(&host);
         }
@@ -77,7 +78,7 @@ pub(super) async fn try_session(cluster: &ClusterService, generation: Generation
         let (services, now, state) = (hub.services(), cluster.replica.now(), cluster.replica.state());
         let apps = state.apps();
         let is_current = |it: &&SessionHead| it.host().is_none() && it.revision == session.revision;
-        let target = destination(apps, apps.session(generation).filter(is_current)?, &services, now)?;
+        let target = destination(apps, apps.session(generation).filter(is_current)?, (&services, &hub.outages()), now)?;
         let code = Arc::clone(&apps.revision(target.0)?.spec);
         (target, code)
     };

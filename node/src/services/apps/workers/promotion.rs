@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::absence::Outages;
 use rekindle_statemachine::apps::attachment::{Mismatch, Service};
 use rekindle_statemachine::apps::command::{AppCommand, Refusal};
 use rekindle_statemachine::apps::model::{Binding, Rollout};
@@ -33,9 +34,11 @@ pub(crate) async fn run(cluster: &ClusterService) {
     let mut changes = cluster.replica.apps().rollouts.changes.subscribe();
     cluster.replica.apps().rollouts.promotion.lock().await.clear();
     loop {
+        publish_outages(cluster);
         if let Err(error) = update(cluster).await {
             tracing::debug!(%error, "cannot change an app's latest revision");
         }
+        publish_outages(cluster);
         let has_workers = !present(cluster).is_empty();
         tokio::select! {
             biased;
@@ -43,6 +46,13 @@ pub(crate) async fn run(cluster: &ClusterService) {
             () = async { sleep(CHECK_INTERVAL).await }, if has_workers => {}
         }
     }
+}
+
+fn publish_outages(cluster: &ClusterService) {
+    let hub = cluster.replica.apps();
+    let services = hub.services();
+    let outages = Outages::of(cluster.replica.state().apps(), &services);
+    hub.set_outages(outages);
 }
 
 async fn update(cluster: &ClusterService) -> Result<(), RequestError> {
@@ -109,6 +119,9 @@ async fn store_rollout(
         }
         rollout.observe_builds(&present, now);
     }
+    if cluster.replica.state().level().has(Feature::AbsentRoles) {
+        rollout.observe_machines(&present);
+    }
     if rollout != stored {
         propose(cluster, AppCommand::Rollout(app.to_owned(), Box::new(rollout))).await?;
     }
@@ -123,7 +136,11 @@ async fn promote(
     is_patient: bool,
 ) -> Result<bool, RequestError> {
     let grant = |service: &Arc<Service>| Arc::new(claims::granted(&cluster.replica.state(), service));
-    let services = &services.iter().map(grant).collect::<Vec<_>>();
+    let mut services: Vec<_> = services.iter().map(grant).collect();
+    // While a service is down, a release keeps its recovery policies, and waits if it changes that service's machines.
+    let expected = cluster.replica.state().apps().rollout(app).map(|it| it.expected_services(app, &services));
+    services.extend(expected.unwrap_or_default());
+    let services = &services;
     store_policies(cluster, app, services).await;
     let apps = cluster.replica.state().apps().clone();
     let Some((current, latest)) = apps.latest(app) else { return Ok(false) };

@@ -5,40 +5,35 @@ use std::sync::Arc;
 
 use rekindle_proto::v1;
 use rekindle_statemachine::access::Access;
+use rekindle_statemachine::apps::absence::Need;
 use rekindle_statemachine::apps::attachment::{Bearer, Mismatch, Service};
 use rekindle_statemachine::apps::revision::{Revision, RevisionSpec};
 use rekindle_statemachine::apps::session::{Binding, Phase, SessionHead};
 use rekindle_statemachine::ids::SessionId;
 
-use crate::services::apps::scheduler::demand::dormant_roles;
+use super::awaited::Workforce;
 use crate::state::app_hub::AppHub;
 use crate::state::replica::Replica;
 
 /// Adds to the `reason` of a session that waits for an attached worker, or will when it wakes. The state does not know of workers.
 pub(crate) fn explain(replica: &Replica, shown: &mut v1::AppSession) {
     let is_delayed = shown.status() == v1::AppStatus::Delayed;
-    if !is_delayed && !matches!(shown.status(), v1::AppStatus::Queued | v1::AppStatus::Waiting | v1::AppStatus::Paused)
-    {
+    if shown.finished_ms > 0 {
         return;
     }
     let found = replica.state().apps().share(&SessionId(shown.id.clone()));
     let Some((session, Revision { spec, .. })) = found.filter(|(_, revision)| revision.spec.is_attached()) else {
         return;
     };
-    let services = replica.apps().services();
-    let mut dormant = dormant_roles(replica.state().apps(), (&spec, &session.binding), &services);
-    dormant.retain(|_| session.placement.is_new_or_evicted());
-    if spec
-        .roles_with_code()
-        .all(|role| dormant.contains(role) || absence(&spec, &session.binding, role, &services).is_none())
-    {
+    if session.host().is_some() && session.placement.awaited.is_none() {
         return;
     }
-    let (mut reasons, is_stranded) = absences(replica.apps(), &session, &spec, &services);
+    let (mut reasons, is_stranded) = absences(replica.apps(), &session, &spec, &replica.apps().services());
     if reasons.is_empty() || (is_delayed && !is_stranded) {
         return;
     }
     shown.stranded = is_stranded;
+    shown.awaits_worker_since_ms = session.placement.awaited.as_ref().map_or(0, |awaited| awaited.since.0);
     let waits_for_agent = session.lifecycle.phase == Phase::Ready && !session.lifecycle.is_stopping();
     if !waits_for_agent && !shown.reason.is_empty() {
         reasons.insert(0, std::mem::take(&mut shown.reason));
@@ -46,15 +41,24 @@ pub(crate) fn explain(replica: &Replica, shown: &mut v1::AppSession) {
     shown.reason = reasons.join("; ");
 }
 
-/// Describes the workers that a session lacks, and returns whether it is stranded.
+/// Describes the workers that a session lacks, apart from those that it can do without, and returns whether it is stranded.
 pub(super) fn absences(
     hub: &AppHub,
     session: &SessionHead,
     spec: &RevisionSpec,
     services: &[Arc<Service>],
 ) -> (Vec<String>, bool) {
+    let workforce = Workforce { services: services.to_vec(), outages: hub.outages() };
+    let awaited = workforce.awaited_by(session, spec);
+    let is_needed = |role: &&str| awaited.contains(role) || !workforce.outages.excuses(spec, &session.binding, role);
+    let describe = |role: &str| {
+        let need = session.placement.awaited.as_ref().and_then(|awaited| awaited.roles.get(role));
+        let cause =
+            if need == Some(&Need::Messages) { ", which has to repeat messages that are not stored" } else { "" };
+        Some(absence(spec, &session.binding, role, services)? + cause)
+    };
     let roles = spec.roles_with_code().filter(|_| spec.is_attached());
-    let mut reasons: Vec<_> = roles.filter_map(|role| absence(spec, &session.binding, role, services)).collect();
+    let mut reasons: Vec<_> = roles.filter(is_needed).filter_map(describe).collect();
     let stranded = hub.rollouts.stranded();
     let stranded = stranded.get(&session.generation).filter(|_| !reasons.is_empty());
     reasons.extend(stranded.map(|it| format!("it cannot move to the latest revision: {}", it.reason)));

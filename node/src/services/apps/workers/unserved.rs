@@ -180,7 +180,8 @@ impl<'a> Survey<'a> {
             let absent_since = is_absent.then(|| known().unwrap_or(self.now));
             let is_overdue = absent_since
                 .is_some_and(|since| self.now >= since + ABSENCE_TIMEOUT || is_withdrawn(self.apps, session));
-            let find = || destination(self.apps, session, &self.services, self.cluster.replica.now());
+            let replica = &self.cluster.replica;
+            let find = || destination(self.apps, session, (&self.services, &replica.apps().outages()), replica.now());
             Standing { absent_since, is_overdue, destination: is_overdue.then(find).flatten() }
         })
     }

@@ -177,6 +177,11 @@ impl RevisionSpec {
         self.attached.as_ref().is_some_and(|attached| !attached.roles.is_empty())
     }
 
+    /// Whether a session of this protocol has a role outside the leading service.
+    pub fn spans_services(&self) -> bool {
+        self.has_several_services() && !self.is_plain && self.roles_with_code().any(|role| !self.leads_with(role))
+    }
+
     /// The roles of the service whose version is the revision's; empty if that has all.
     pub fn leading_roles(&self) -> BTreeSet<String> {
         self.attached.as_ref().map(|attached| attached.roles.clone()).unwrap_or_default()

@@ -3,6 +3,7 @@
 //! The newest version that has workers gets them, unless an operator has withdrawn it or has started a canary. While a canary lasts,
 //! it gets its share, the version that was current at its start gets the rest, and any other version of that service gets none.
 
+mod absences;
 mod builds;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::builds::Build;
 use super::attached::Service;
-use crate::apps::model::{Limit, RevisionId, limits};
+use crate::apps::model::{Limit, Policy, RevisionId, limits};
 use crate::ids::EntryTime;
 
 /// The version of workers that name none.
@@ -50,6 +51,11 @@ pub struct Version {
     pub is_withdrawn: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<Canary>,
+    /// As in [`Service`], from when it last had workers. Empty for the whole app.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    machines: BTreeMap<u64, Policy>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    consents: BTreeSet<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +99,11 @@ impl Rollout {
     /// Whether it has a part that needs [`Feature::Releases`](crate::cluster::features::Feature::Releases).
     pub(crate) fn uses_releases(&self) -> bool {
         !self.builds.is_empty() || self.versions.iter().any(|version| version.is_withdrawn || version.canary.is_some())
+    }
+
+    /// Whether it has a part that needs [`Feature::AbsentRoles`](crate::cluster::features::Feature::AbsentRoles).
+    pub(crate) fn uses_absent_roles(&self) -> bool {
+        self.versions.iter().any(|version| !version.machines.is_empty())
     }
 
     pub fn find(&self, name: &str, roles: &BTreeSet<String>) -> Option<&Version> {

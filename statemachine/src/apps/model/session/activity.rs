@@ -6,7 +6,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Trigger;
 use serde::{Deserialize, Serialize};
 
-use crate::apps::model::{LogLine, Recovery, Reruns, StepSummary, Timeline, limits};
+use crate::apps::model::{LogLine, Recovery, Reruns, Rests, StepSummary, Timeline, limits};
 use crate::ids::EntryTime;
 
 /// A session's bounded record of its past.
@@ -19,6 +19,8 @@ pub struct Activity {
     pub(crate) recoveries: Vec<Recovery>,
     pub(crate) recovered: u64,
     pub(crate) deaths: BTreeMap<RoleId, Deaths>,
+    /// Those with which the session last left an agent.
+    pub(crate) rests: Rests,
     pub log: Log,
     pub timeline: Timeline,
 }

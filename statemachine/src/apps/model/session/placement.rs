@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 
 use super::rule_set::Rules;
 use crate::apps::model::interactions::grants;
-use crate::apps::model::{Hosting, RevisionId, RevisionSpec, RoleSettings, StepGrants};
+use crate::apps::model::{Awaited, AwaitedRoles, Hosting, RevisionId, RevisionSpec, RoleSettings, StepGrants};
 use crate::cluster::features::Level;
 use crate::cluster::leases::Host;
-use crate::ids::{AgentId, Epoch, Generation, SessionSecret};
+use crate::ids::{AgentId, EntryTime, Epoch, Generation, SessionSecret};
 
 /// The value of `spread` that stands for the agents themselves, and not for a label.
 pub const OVER_HOSTS: &str = "host";
@@ -137,12 +137,20 @@ pub struct Placement {
     pub(crate) relocations: Option<Box<Relocations>>,
     pub(crate) grants: StepGrants,
     pub(crate) checkpoint: Option<Box<CheckpointRequest>>,
+    /// The roles for whose workers it waits, as its last agent has reported them.
+    pub awaited: Option<Box<Awaited>>,
 }
 
 impl Placement {
-    /// Whether the session has never run, or has last left its agent because all its roles were waiting.
-    pub fn is_new_or_evicted(&self) -> bool {
-        self.epoch.0 == 0 || self.evicted == Some(self.epoch)
+    pub fn awaited_roles(&self) -> impl Iterator<Item = &String> {
+        self.awaited.iter().flat_map(|awaited| awaited.roles.keys())
+    }
+
+    /// The wait keeps its start for as long as one of its roles stays.
+    pub(crate) fn await_roles(&mut self, roles: &AwaitedRoles, now: EntryTime) {
+        let earlier = self.awaited.take().filter(|it| it.roles.keys().any(|role| roles.contains_key(role)));
+        let since = earlier.map_or(now, |it| it.since);
+        self.awaited = (!roles.is_empty()).then(|| Box::new(Awaited { roles: roles.clone(), since }));
     }
 
     /// Those of the current or last assignment.

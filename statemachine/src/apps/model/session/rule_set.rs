@@ -32,6 +32,7 @@ pub struct Rules {
     pub several_limits: bool,
     pub untaken_results: bool,
     pub explicit_choices: bool,
+    pub absent_roles: bool,
 }
 
 impl Rules {
@@ -55,6 +56,7 @@ impl Rules {
             several_limits: level.has(Feature::SeveralLimits),
             untaken_results: level.has(Feature::UntakenResults),
             explicit_choices: level.has(Feature::ExplicitChoices),
+            absent_roles: level.has(Feature::AbsentRoles),
         }
     }
 }

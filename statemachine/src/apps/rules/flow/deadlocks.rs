@@ -66,6 +66,7 @@ fn is_passive(context: &ApplyContext<'_>, session: &SessionHead) -> bool {
             && session.children.unfinished.iter().all(|child| child.generation.is_some())
             && session.timers.iter().next().is_none()
             && session.flow.permits().is_empty()
+            && session.placement.awaited.is_none()
             && context.state.spec_of(session).external_roles().is_empty()
     };
     session.lifecycle.phase == Phase::Queued

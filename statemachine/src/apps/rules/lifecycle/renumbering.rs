@@ -100,6 +100,7 @@ fn renumber_placement(placement: &mut Placement, successor: impl Fn(RoleId) -> O
         layout: _,
         grants: _,
         checkpoint: _,
+        awaited: _,
     } = placement;
     if let Some(Relocations { destinations, restarts: _ }) = relocations.as_deref_mut() {
         let old = std::mem::take(destinations).into_iter();
@@ -108,8 +109,17 @@ fn renumber_placement(placement: &mut Placement, successor: impl Fn(RoleId) -> O
 }
 
 fn renumber_activity(activity: &mut Activity, successor: impl Fn(RoleId) -> Option<RoleId>) {
-    let Activity { log, timeline, past_steps: _, reruns: _, branches: _, recoveries: _, recovered: _, deaths: _ } =
-        activity;
+    let Activity {
+        log,
+        timeline,
+        past_steps: _,
+        reruns: _,
+        branches: _,
+        recoveries: _,
+        recovered: _,
+        deaths: _,
+        rests: _,
+    } = activity;
     log.roles_mut().for_each(|role| *role = successor(*role).unwrap_or(RoleId(0)));
     let old = std::mem::take(timeline);
     timeline.omit(old.omitted());

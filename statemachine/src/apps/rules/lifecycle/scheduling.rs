@@ -92,6 +92,10 @@ fn advance(
         if session.timers.fire(now) {
             session.notify(effects);
         }
+        // The state does not know of workers, so the leader decides when one has come.
+        if session.lifecycle.phase == Phase::Waiting && session.placement.awaited.is_some() {
+            session.lifecycle.phase = Phase::Ready;
+        }
         if session.lifecycle.phase == Phase::Delayed && session.lifecycle.not_before <= now {
             // An outage counts neither as time in the queue nor on the roles' logical clocks.
             if let Some((start, end)) = outage

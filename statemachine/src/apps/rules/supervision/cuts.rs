@@ -173,6 +173,7 @@ fn cut_journal(session: &mut AppSession, cut: &Cut) -> (Vec<Event>, Vec<Attempt>
     for (to, role) in (0..).map(RoleId).zip(&mut session.past.roles) {
         role.journal.stored.retain(|stored| stored.from != cut.role || stored.index <= cut.sent.get(to));
     }
+    session.past.activity.rests.remove(&cut.role);
     let role = &mut session.past.roles[cut.role.index()];
     let removed = role.journal.events.split_off(role.journal.index_of(cut.to));
     let open = std::mem::take(&mut role.journal.begun).into_iter().collect();

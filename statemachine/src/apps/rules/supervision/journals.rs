@@ -135,5 +135,8 @@ pub(crate) fn retract(session: &mut AppSession, role: RoleId, steps: &[u64]) {
     if session.placement.rules().extensions {
         session.past.activity.reruns.note(role, &journal.events, steps);
     }
+    if !steps.is_empty() {
+        session.past.activity.rests.remove(&role);
+    }
     journal.retract(steps);
 }

@@ -97,7 +97,8 @@ impl Script {
 
     fn follow(&self, session: &AppSession) -> Option<Vec<AppCommand>> {
         let apps = self.fixture.machine.apps();
-        let (revision, to) = destination(apps, session, &self.services(), EntryTime(self.fixture.time))?;
+        let (revision, to) =
+            destination(apps, session, (&self.services(), &<_>::default()), EntryTime(self.fixture.time))?;
         let epoch = session.placement.epoch;
         let rebind = Rebind { session: session.generation, from: session.binding.clone(), to, tried_at: Some(epoch) };
         let network = apps.spec_of(session).network.clone();
