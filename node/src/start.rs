@@ -483,7 +483,7 @@ fn add_applications(routes: Routes, cluster: &ClusterService, relay: &Relay, tas
         stop,
         cluster: Arc::clone(&cluster),
     });
-    let apps = ApplicationsServer::new(AppsService { cluster });
+    let apps = ApplicationsServer::new(AppsService { cluster, cancellations: Arc::default() });
     routes.add_service(InterceptedService::new(relay.around(hosts), admission.guard.clone())).add_service(
         InterceptedService::new(
             relay.around(Reviewed(apps.max_decoding_message_size(BLOB_BYTES + MESSAGE_LIMIT))),

@@ -208,6 +208,10 @@ tagged::tagged! {
             /// Real time minus entry time.
             offset_ms: i64,
         } = 42,
+        /// Applies the commands of several stopping sessions, each as if it had an entry of its own, and returns [`Reply::Batch`].
+        Batch {
+            members: Vec<(Option<RequestId>, AppCommand)>,
+        } = 44,
         ;
         Report(AgentReport),
         App(AppCommand) = 40,
@@ -222,6 +226,7 @@ impl Command {
             Command::PauseSession { .. } => Some(Feature::OperatorPause),
             Command::App(command) => Some(command.needs()),
             Command::ImportSession { .. } => Some(Feature::Imports),
+            Command::Batch { .. } => Some(Feature::Batches),
             Command::SetClock { .. } => Some(Feature::RealTime),
             Command::CreateToken { access, .. } if access.hides_values || access.expires_at_ms.is_some() => {
                 Some(Feature::RestrictedTokens)

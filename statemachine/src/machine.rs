@@ -6,6 +6,7 @@
 //! the first `SetClock`, which may change every application session.
 
 mod applications;
+mod batches;
 pub(crate) mod clients;
 mod cluster_restore;
 pub(crate) mod deployment;
@@ -180,6 +181,7 @@ impl StateMachine {
             }
             Command::RevokeToken { token } => tokens::revoke(&mut self.state.tokens, token).map(|()| Reply::Done),
             Command::App(command) => self.apply_to_apps(index, command),
+            Command::Batch { members } => Ok(self.apply_batch(index, members)),
             Command::RaiseLevel { to } => self.raise_level(*to),
             Command::SetClock { offset_ms } => {
                 self.set_clock(*offset_ms);

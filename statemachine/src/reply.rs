@@ -27,6 +27,8 @@ pub enum Reply {
     /// Nothing was started: the session is paused, and has adopted the new settings for its workers.
     SpecUpdated,
     App(AppReply),
+    /// The reply to each member of a batch.
+    Batch(Vec<Reply>),
 }
 
 /// The recorded status of a step that a worker is about to run.

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt, future};
+use futures::{Stream, StreamExt, future, stream};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{BasicNode, ReadPolicy};
@@ -28,7 +28,7 @@ use rekindle_statemachine::ids::{NodeId, RequestId};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-use self::entries::EntryEncoder;
+use self::entries::{Batches, EntryEncoder};
 use self::errors::{QUORUM_TIMEOUT, stopping};
 use self::group_commit::GroupCommitter;
 use self::reads::Reads;
@@ -307,7 +307,7 @@ impl Consensus {
     async fn prepare(
         &self,
         commands: Vec<(Option<RequestId>, Command)>,
-    ) -> Result<(Vec<LogCommand>, Option<Hold>), RequestError> {
+    ) -> Result<(Vec<LogCommand>, Option<Hold>, Batches), RequestError> {
         let is_low = matches!(*self.log.space().borrow(), Space::Low { .. });
         if !(is_low && commands.iter().all(|(_, command)| frees_space(command))) {
             self.takes_work()?;
@@ -319,7 +319,9 @@ impl Consensus {
             self.await_clock().await?;
             self.check_records(&commands).await?;
         }
-        self.encoder.encode(commands)
+        let (commands, batches) = self.encoder.join(commands)?;
+        let (entries, hold) = self.encoder.encode(commands)?;
+        Ok((entries, hold, batches))
     }
 
     /// Commits one command.
@@ -334,13 +336,13 @@ impl Consensus {
         commands: Vec<(Option<RequestId>, Command)>,
     ) -> Result<impl Stream<Item = Result<Reply, RequestError>> + Send + Unpin + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
-        let (entries, hold) = self.prepare(commands).await?;
+        let (entries, hold, batches) = self.prepare(commands).await?;
         let answers = Submission::begin(self.raft.clone(), entries).await?.answers();
-        Ok(answers.map(move |answer| {
+        Ok(answers.enumerate().flat_map(move |(position, answer)| {
             // The stream keeps the lookups valid for as long as it lives.
             let _ = &hold;
             metrics.committed(start);
-            answer
+            stream::iter(batches.split(position, answer))
         }))
     }
 
@@ -350,8 +352,8 @@ impl Consensus {
         commands: Vec<(Option<RequestId>, Command)>,
     ) -> Result<Vec<Reply>, RequestError> {
         let start = std::time::Instant::now();
-        let (entries, _hold) = self.prepare(commands).await?;
-        let answers = self.groups.submit(entries).await?.await;
+        let (entries, _hold, batches) = self.prepare(commands).await?;
+        let answers = batches.split_all(self.groups.submit(entries).await?.await);
         let reply = |answer: Result<Reply, RequestError>| {
             self.replica.metrics().committed(start);
             answer
@@ -368,17 +370,16 @@ impl Consensus {
         commands: Vec<(Option<RequestId>, Command)>,
     ) -> Result<impl Future<Output = Vec<Result<Reply, RequestError>>> + Send + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
-        let (entries, hold) = self.prepare(commands).await?;
+        let weight = commands.len().div_ceil(COMMANDS_PER_WEIGHT);
+        let (entries, hold, batches) = self.prepare(commands).await?;
         let bytes = entries.iter().map(|entry| entry.bytes.len()).sum();
-        let permit =
-            timeout(queue_timeout, self.fair_queue.next(caller, entries.len().div_ceil(COMMANDS_PER_WEIGHT), bytes))
-                .await;
+        let permit = timeout(queue_timeout, self.fair_queue.next(caller, weight, bytes)).await;
         let permit = permit.map_err(|_| RequestError::Overloaded {
             what: "the request timed out in the admission queue; retry later".to_owned(),
         })?;
         let answers = self.groups.submit(entries).await?;
         Ok(async move {
-            let answers = answers.await;
+            let answers = batches.split_all(answers.await);
             drop((permit, hold));
             for _ in &answers {
                 metrics.committed(start);

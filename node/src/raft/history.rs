@@ -11,7 +11,7 @@
 //! Keys that begin with 255 are derived by each node, and are never sent or saved: `255, 0` has the [`Marks`], `255, 1` the list of
 //! [`changes`], and `255, 2` the [`search_index`]. `255, 3` exists once that has the term for orphaned steps, which earlier releases lack.
 //! `255, 4` exists once its terms are hashed with the secret of an encrypted disk. `255, 5` lists the [`offloaded`] sessions' records,
-//! `255, 6` has the [`residue`], and `255, 7` exists once the index has the terms for relatives, or is being rebuilt with them.
+//! `255, 6` has the [`residue`], and `255, 8` exists once the index has the terms for relatives and workflows, or is being rebuilt with them.
 
 pub(crate) mod catch_up;
 mod changes;
@@ -45,6 +45,7 @@ use super::store::log_store::corrupt;
 use crate::runtime::threads::run_blocking;
 use crate::state::history_buffer::{HistoryBuffer, PREFIX, TABLE, Writes, covers, on_disk, op};
 use crate::state::replica::Replica;
+use crate::storage::free_space::Space;
 use crate::storage::records::enable_chunks;
 use crate::storage::writer::Writer;
 use crate::storage::{Disk, Durability, Op, Span, Table, Visit};
@@ -53,7 +54,9 @@ const MARKS: Format = Format::disk("history's marks", 1);
 const MARKS_KEY: &[u8] = &[u8::MAX, 0];
 const ORPHANS_INDEXED_KEY: &[u8] = &[u8::MAX, 3];
 const KEYED_TERMS_KEY: &[u8] = &[u8::MAX, 4];
-const RELATIONS_INDEXED_KEY: &[u8] = &[u8::MAX, 7];
+const ALL_TERMS_KEY: &[u8] = &[u8::MAX, 8];
+/// A search decodes every buffered summary, so it first flushes a larger buffer.
+const SEARCHED_BUFFER_BYTES: usize = 64 << 10;
 /// Buffered changes are written once they have this size, and a page ends at about this size.
 const BATCH_BYTES: usize = 1 << 20;
 /// Sorts after every replicated key.
@@ -70,8 +73,8 @@ pub(crate) struct HistoryStore {
     progress: Arc<Mutex<Progress>>,
     /// Whether the search index has every summary on disk.
     is_indexed: Arc<AtomicBool>,
-    /// Whether a complete index has the terms for relatives, which releases before feature level 12 do not write.
-    indexes_relations: Arc<AtomicBool>,
+    /// Whether a complete index has the terms for relatives and workflows, which releases before feature level 12 do not write.
+    has_all_terms: Arc<AtomicBool>,
     terms: Terms,
     sweeps: Arc<offloaded::Sweeps>,
 }
@@ -129,7 +132,7 @@ impl HistoryStore {
             replica,
             progress,
             is_indexed,
-            indexes_relations: Arc::default(),
+            has_all_terms: Arc::default(),
             terms: Terms(hash_key),
             sweeps: Arc::default(),
         })
@@ -141,6 +144,11 @@ impl HistoryStore {
 
     pub(super) async fn flush_if_full(&self) -> io::Result<()> {
         if self.buffer().bytes() < BATCH_BYTES { Ok(()) } else { self.flush().await }
+    }
+
+    pub(crate) async fn flush_before_search(&self) -> io::Result<()> {
+        let has_space = *self.writer.space().borrow() == Space::Enough;
+        if has_space && self.buffer().bytes() >= SEARCHED_BUFFER_BYTES { self.flush().await } else { Ok(()) }
     }
 
     /// Writes the buffered records without a sync. The next synced write makes them durable.
@@ -235,15 +243,15 @@ impl HistoryStore {
             self.index_remaining().await?;
             self.wait_until(is_past_downgrade).await?;
         }
-        if self.get_on_disk(RELATIONS_INDEXED_KEY)?.is_none()
+        if self.get_on_disk(ALL_TERMS_KEY)?.is_none()
             && let Some(marks) = &mut self.progress.lock().await.marks
         {
             marks.unindexed_from = Some(Vec::new());
             self.is_indexed.store(false, Ordering::Release);
-            let ops = vec![marks.put(), op(RELATIONS_INDEXED_KEY, Some(Bytes::new()))];
+            let ops = vec![marks.put(), op(ALL_TERMS_KEY, Some(Bytes::new()))];
             self.writer.write(ops, Durability::Buffered).await?;
         }
-        self.indexes_relations.store(true, Ordering::Release);
+        self.has_all_terms.store(true, Ordering::Release);
         self.index_remaining().await
     }
 

@@ -159,6 +159,13 @@ impl Apps {
         })
     }
 
+    /// The unfinished sessions whose id is this one, or begins with it and `@`.
+    pub fn possible_runs(&self, id: &str) -> impl Iterator<Item = Generation> + use<'_> {
+        let prefix = SessionId(format!("{id}@"));
+        let numbered = self.ids.iter_from(&prefix).take_while(move |(id, _)| id.0.starts_with(&prefix.0));
+        self.ids.get(&SessionId(id.to_owned())).copied().into_iter().chain(numbered.map(|(_, session)| *session))
+    }
+
     /// Every unfinished session, newest first.
     pub fn sessions(&self) -> impl Iterator<Item = &SessionHead> {
         self.sessions_from(Generation(u64::MAX))

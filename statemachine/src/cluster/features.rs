@@ -165,6 +165,8 @@ pub enum Feature {
     LimitOverrides,
     /// A session runs while one of its services has no workers, until it needs that service.
     AbsentRoles,
+    /// The commands of several stopping sessions can share an entry.
+    Batches,
     /// An operator can ask the roles of an app session for checkpoints.
     CheckpointRequests,
     /// A version can be a canary or be withdrawn, a start can choose one, and code without a version is ordered by its digest.
@@ -236,6 +238,7 @@ impl Feature {
             | Feature::SeveralLimits
             | Feature::LimitOverrides
             | Feature::AbsentRoles
+            | Feature::Batches
             | Feature::CheckpointRequests
             | Feature::Releases
             | Feature::ClientSchedules

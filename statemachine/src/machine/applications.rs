@@ -1,6 +1,6 @@
 //! Connects applications and the history to the rest of the state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apps::history::{Kind, Query};
 use crate::apps::model::{AppCommand, RecordId};
@@ -60,9 +60,18 @@ impl StateMachine {
     }
 
     fn needed_records(&self, command: &Command, are_lost: bool) -> Vec<RecordId> {
-        let Command::App(command) = command else { return Vec::new() };
-        let needed = offloading::needed_by(&self.state.apps, command).into_iter();
-        needed.filter(|session| session.past.is_lost() == are_lost).map(|session| session.past.record).collect()
+        let of = |command: &AppCommand| {
+            let needed = offloading::needed_by(&self.state.apps, command).into_iter();
+            needed.filter(|session| session.past.is_lost() == are_lost).map(|session| session.past.record)
+        };
+        match command {
+            Command::App(command) => of(command).collect(),
+            Command::Batch { members } => {
+                let records: BTreeSet<RecordId> = members.iter().flat_map(|(_, command)| of(command)).collect();
+                records.into_iter().collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Begins an audit of a history store against this state, whose last entry is at `index`.

@@ -21,6 +21,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
         Reply::AlreadyRunning => "reply: already running\n".to_owned(),
         Reply::App(reply) => format!("reply: {reply:?}\n"),
         Reply::SpecUpdated => "reply: taken over\n".to_owned(),
+        Reply::Batch(replies) => replies.iter().map(self::reply).collect(),
         Reply::Protocol(id) => format!("reply: protocol {}\n", id.0.split('@').next().unwrap_or_default()),
         Reply::Rejected(rejection) => format!("refused: {rejection}\n"),
         Reply::Step(Step::New) => "reply: do it\n".to_owned(),

@@ -1,11 +1,12 @@
 //! Turns commands into log entries, which carry the time and the answers from the history's index.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::command::AppCommand;
 use rekindle_statemachine::codec::{decode_entry, encode_entry};
-use rekindle_statemachine::command::{Command, Entry};
+use rekindle_statemachine::command::{Command, Entry, Reply};
 use rekindle_statemachine::features::{Feature, Level};
 use rekindle_statemachine::ids::{NodeId, RequestId};
 
@@ -14,6 +15,30 @@ use crate::raft::history::HistoryStore;
 use crate::raft::history::lookups::{Hold, InFlight};
 use crate::raft::log_command::LogCommand;
 use crate::state::replica::Replica;
+
+type Commands = Vec<(Option<RequestId>, Command)>;
+type Answer = Result<Reply, RequestError>;
+
+/// The number of members of each batch among the entries of a proposal, by its position.
+#[derive(Default)]
+pub(super) struct Batches(BTreeMap<usize, usize>);
+
+impl Batches {
+    /// One answer for each command of the entry at this position.
+    pub(super) fn split(&self, position: usize, answer: Answer) -> Vec<Answer> {
+        match answer {
+            Ok(Reply::Batch(replies)) => replies.into_iter().map(Ok).collect(),
+            answer => vec![answer; self.0.get(&position).copied().unwrap_or(1)],
+        }
+    }
+
+    pub(super) fn split_all(&self, answers: Vec<Answer>) -> Vec<Answer> {
+        if self.0.is_empty() {
+            return answers;
+        }
+        answers.into_iter().enumerate().flat_map(|(position, answer)| self.split(position, answer)).collect()
+    }
+}
 
 #[derive(Clone)]
 pub(super) struct EntryEncoder {
@@ -26,6 +51,21 @@ pub(super) struct EntryEncoder {
 impl EntryEncoder {
     pub(super) fn new(proposer: NodeId, replica: Arc<Replica>, history: HistoryStore) -> Self {
         EntryEncoder { proposer, replica, history, lookups: InFlight::default() }
+    }
+
+    /// Lets commands share entries where they can.
+    pub(super) fn join(&self, commands: Commands) -> Result<(Commands, Batches), RequestError> {
+        if commands.len() < 2 {
+            return Ok((commands, Batches::default()));
+        }
+        self.check_feature_level(&commands)?;
+        let joined = self.replica.state().join(commands);
+        let size = |(at, (_, command)): (usize, &(_, Command))| match command {
+            Command::Batch { members } => Some((at, members.len())),
+            _ => None,
+        };
+        let batches = Batches(joined.iter().enumerate().filter_map(size).collect());
+        Ok((joined, batches))
     }
 
     /// Encodes the commands with their lookups, which stay valid until the [`Hold`] is dropped.

@@ -1,4 +1,4 @@
-//! An inverted index of the finished sessions by status, app, label, orphaned steps and relatives, so that a search reads only summaries
+//! An inverted index of the finished sessions by status, app, workflow, label, orphaned steps and relatives, so that a search reads only summaries
 //! that may match.
 //!
 //! A key is `255, 2`, a hash of the term, and the key of a summary, so each term lists its sessions newest first. The keys are written
@@ -56,6 +56,10 @@ impl Terms {
         self.term(&[b"app", name.as_bytes()])
     }
 
+    fn workflow(&self, app: &str, name: &str) -> Term {
+        self.term(&[b"workflow", app.as_bytes(), name.as_bytes()])
+    }
+
     fn orphaned(&self) -> Term {
         self.term(&[b"orphaned"])
     }
@@ -78,7 +82,8 @@ impl Terms {
     }
 
     fn keys_of(&self, key: &[u8], summary: &Summary) -> Vec<Vec<u8>> {
-        let terms = [self.status(convert::status(summary.status)), self.app(&summary.app)];
+        let workflow = (!summary.workflow.is_empty()).then(|| self.workflow(&summary.app, &summary.workflow));
+        let terms = [self.status(convert::status(summary.status)), self.app(&summary.app)].into_iter().chain(workflow);
         // A resolution must leave the keys as they are, or the deletion of the summary would miss one.
         let orphaned = (summary.orphans > 0 || !summary.resolutions.is_empty()).then(|| self.orphaned());
         let labels = summary.labels.iter().map(|label| self.label(label));
@@ -87,7 +92,7 @@ impl Terms {
         let ancestors = possible_ancestors(&summary.id.0, ancestor_ids(summary.provenance.as_deref()), label);
         let ancestors: BTreeSet<&str> = ancestors.into_iter().collect();
         let relations = ancestors.into_iter().map(|id| self.descendant(id)).chain(run);
-        terms.into_iter().chain(orphaned).chain(labels).chain(relations).map(|term| term.key(key)).collect()
+        terms.chain(orphaned).chain(labels).chain(relations).map(|term| term.key(key)).collect()
     }
 
     /// The changes to the index that go with `writes`, and the key ranges of the sessions that those delete or erase.
@@ -167,9 +172,14 @@ impl Candidates<'_> {
 }
 
 impl HistoryStore {
-    /// `None` if the request has no indexed filter, or the index is incomplete.
-    pub(crate) fn candidates(&self, request: &v1::AppListRequest) -> Option<Candidates<'_>> {
-        let app = (!request.app.is_empty()).then(|| self.terms.app(&request.app));
+    /// `None` if the request has no indexed filter, or the index is incomplete. An empty `workflow` stands for the whole app.
+    pub(crate) fn candidates(&self, request: &v1::AppListRequest, workflow: &str) -> Option<Candidates<'_>> {
+        let has_all_terms = self.has_all_terms.load(Ordering::Acquire);
+        let app = if has_all_terms && !workflow.is_empty() {
+            Some(self.terms.workflow(&request.app, workflow))
+        } else {
+            (!request.app.is_empty()).then(|| self.terms.app(&request.app))
+        };
         let single = request
             .labels
             .iter()
@@ -180,8 +190,7 @@ impl HistoryStore {
         let statuses: Vec<_> = request.status().map(|status| self.terms.status(status)).map(Postings::new).collect();
         let runs = request.runs_of.iter().map(|id| self.terms.earlier_run(id));
         let relations = runs.chain(request.descendants_of.iter().map(|id| self.terms.descendant(id)));
-        let has_relations = self.indexes_relations.load(Ordering::Acquire);
-        let relations = relations.filter(|_| has_relations).map(Postings::new).collect();
+        let relations = relations.filter(|_| has_all_terms).map(Postings::new).collect();
         let clauses: Vec<_> = single.chain([statuses, relations]).filter(|clause| !clause.is_empty()).collect();
         (!clauses.is_empty() && self.is_indexed.load(Ordering::Acquire)).then(|| {
             let buffered = self.buffer().range(&[], &SUMMARIES_END).records;

@@ -15,7 +15,7 @@ use rekindle_proto::batches::{self, Assembler};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1::{self, BatchPiece};
 use rekindle_statemachine::apps::attachment::{ConnectionId, WorkerClaim, WorkerGrant, WorkerRefusal};
-use rekindle_statemachine::apps::command::{AppCommand, Host};
+use rekindle_statemachine::apps::command::{AppCommand, Host, Refusal};
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::command::{Command, Rejection, Reply};
 use rekindle_statemachine::features::Feature;
@@ -301,6 +301,8 @@ async fn propose(consensus: Consensus, commands: Vec<AppCommand>) -> Option<Vec<
     for (name, reply) in names.into_iter().zip(replies) {
         let Some((session, epoch, sequence)) = name else { continue };
         answers.push(match reply {
+            // Its batch could not take it, so the agent has to repeat it.
+            Reply::Rejected(Rejection::App(Refusal::StaleLookup)) => return None,
             Reply::Rejected(_) => ToAgent::Revoke { session, epoch: Some(epoch) },
             _ => ToAgent::Acknowledge { session, epoch, sequence },
         });

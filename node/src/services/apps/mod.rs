@@ -2,6 +2,7 @@
 
 mod archive;
 mod batch;
+mod cancellations;
 pub(crate) mod directives;
 pub(crate) mod erasure;
 pub(crate) mod hosts;
@@ -33,6 +34,7 @@ use rekindle_statemachine::command::{Command, Rejection, Reply};
 use rekindle_statemachine::ids::{RequestId, SessionId};
 use tonic::{Request, Response, Status, Streaming};
 
+use self::cancellations::{Cancellations, is_cancellation};
 use self::revisions::manifest::Coverage;
 use self::revisions::{compatibility, listing, manifest, recovery_table, sizes, upgrades};
 use self::scheduler::placement::Placement;
@@ -49,6 +51,7 @@ use crate::runtime::threads::run_blocking;
 #[derive(Clone)]
 pub(crate) struct AppsService {
     pub(crate) cluster: Arc<ClusterService>,
+    pub(crate) cancellations: Arc<Cancellations>,
 }
 
 fn started(reply: AppReply) -> v1::AppStartReply {
@@ -100,7 +103,12 @@ impl AppsService {
         request: Option<RequestId>,
         command: Command,
     ) -> Result<AppReply, RequestError> {
-        match self.cluster.submit(caller, request, command).await? {
+        let reply = if matches!(&command, Command::App(command) if is_cancellation(command)) {
+            Box::pin(self.cancellations.submit(&self.cluster, caller, request, command)).await
+        } else {
+            self.cluster.submit(caller, request, command).await
+        };
+        match reply? {
             Reply::App(reply) => Ok(reply),
             Reply::Rejected(Rejection::App(Refusal::UnknownSession(id))) => {
                 let stored = stored::find(&self.cluster, &id)?;

@@ -10,10 +10,11 @@ use crate::apps::model::interactions::ledger::split_id;
 use crate::apps::model::provenance::Provenance;
 use crate::apps::model::revision::resources::demand;
 use crate::apps::model::session::placement::seats;
+use crate::apps::model::session::steps::MAX_ERRORS;
 use crate::apps::model::{
     AffectedStep, AppSession, BACKOFF_KEY, BranchSummary, DEADLINE_KEY, Event, Exchange, Flow, Log, LogLine, Outputs,
     Payload, Phase, Question, Recovery, RequestKey, Resolution, Revision, RevisionSpec, Rollback, SessionHead, Status,
-    StepOutcome, StepSummary, Timeline, Verdict, Wait,
+    StepOutcome, StepSummary, Timeline, Verdict, Wait, limits,
 };
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
 
@@ -141,21 +142,43 @@ pub struct Details {
     pub patches_off: Vec<String>,
 }
 
+/// A step leaves the summaries once that many others have followed its last attempt, and keeps only its last errors. So no attempt
+/// matters that lies more than this number of steps back.
+const SHOWN_STEP_HORIZON: usize = (MAX_ERRORS + 1) * limits::SUMMARY_ENTRIES;
+
+/// The end of a journal, from which the summaries of its steps follow.
+fn shown_events(events: &[Event]) -> &[Event] {
+    let is_first_attempt = |event: &Event| matches!(event, Event::Step(outcome) if outcome.attempt.number <= 1);
+    let mut steps = events.iter().enumerate().rev().filter(|(_, event)| is_first_attempt(event));
+    &events[steps.nth(SHOWN_STEP_HORIZON).map_or(0, |(at, _)| at)..]
+}
+
 impl Details {
+    /// For the history, whose records must have the same bytes in every release.
     pub fn of(session: &AppSession, revision: &Revision) -> Self {
+        Details::of_events(session, revision, |events| events)
+    }
+
+    /// For a client. It reads only the end of each journal.
+    pub fn shown(session: &AppSession, revision: &Revision) -> Self {
+        Details::of_events(session, revision, shown_events)
+    }
+
+    fn of_events(session: &AppSession, revision: &Revision, part: fn(&[Event]) -> &[Event]) -> Self {
         let spec = &revision.spec;
         let network = session.network(spec);
         let roles = || network.role_ids().zip(&session.past.roles);
         let mut outcomes: Vec<(RoleId, &StepOutcome)> = Vec::new();
         for (id, role) in roles() {
-            outcomes.extend(role.journal.events.iter().filter_map(|event| match event {
+            outcomes.extend(part(&role.journal.events).iter().filter_map(|event| match event {
                 Event::Step(outcome) => Some((id, &**outcome)),
                 _ => None,
             }));
         }
         outcomes.sort_by_key(|(_, outcome)| outcome.order);
         let mut steps = session.past.activity.past_steps.clone();
-        let retried = retried(session);
+        let has_failures = outcomes.iter().any(|(_, outcome)| outcome.verdict != Verdict::Ok);
+        let retried = if has_failures { retried(session, part) } else { BTreeSet::new() };
         for (role, outcome) in outcomes {
             session.past.activity.reruns.fold(&mut steps, role, &outcome.attempt, Some(outcome));
             if let Some(step) = steps.last_mut() {
@@ -241,11 +264,11 @@ pub struct RoleDetails {
 }
 
 /// The failed attempts, by role and key, whose backoff is running or has passed.
-fn retried(session: &AppSession) -> BTreeSet<(RoleId, &str)> {
+fn retried(session: &AppSession, part: fn(&[Event]) -> &[Event]) -> BTreeSet<(RoleId, &str)> {
     let mut timers: Vec<_> = session.timers.iter().map(|timer| (timer.role, timer.key.as_str())).collect();
     for (id, role) in (0..).map(RoleId).zip(&session.past.roles) {
         // A cancellation or a runtime-taken branch abandons the steps before it.
-        let events = role.journal.events.iter().rev();
+        let events = part(&role.journal.events).iter().rev();
         for event in events.take_while(|event| !matches!(event, Event::Cancelled | Event::Taken(_))) {
             if let Event::Fired(timer) = event {
                 timers.push((id, timer.key.as_str()));

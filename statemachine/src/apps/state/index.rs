@@ -27,6 +27,9 @@ pub struct AppIndex {
     /// By app and role, with their priorities.
     awaiting: BTreeMap<(String, String), BTreeSet<(Reverse<i32>, Generation)>>,
     sizing: BTreeSet<Generation>,
+    /// By app and workflow.
+    workflows: BTreeMap<String, BTreeMap<String, BTreeSet<Generation>>>,
+    descendants: BTreeSet<Generation>,
     /// By ancestor, which may have finished.
     paused_descendants: BTreeMap<Generation, BTreeSet<Generation>>,
     queues: BTreeMap<String, BTreeSet<Generation>>,
@@ -69,6 +72,15 @@ impl AppIndex {
             let both = before.map(|keys| (keys, false)).into_iter().chain(after.map(|keys| (keys, true)));
             both.filter(move |_| differs)
         };
+        for (keys, is_added) in changes(|old, new| old.workflow == new.workflow) {
+            if !keys.workflow.is_empty() {
+                let list = |workflows: &mut _| set_in(workflows, &*keys.workflow, keys.generation, is_added);
+                change_entry(&mut self.workflows, app.to_owned(), list);
+            }
+        }
+        for (keys, is_added) in changes(|old, new| old.may_descend == new.may_descend) {
+            set(&mut self.descendants, keys.generation, is_added && keys.may_descend);
+        }
         for (keys, is_added) in changes(|old, new| old.due == new.due) {
             if let Some(due) = keys.due {
                 set(&mut self.due, (due, keys.generation), is_added);
@@ -147,6 +159,17 @@ impl AppIndex {
     pub fn workflow_statuses(&self, app: &str, workflow: &str) -> impl Iterator<Item = (Status, u64)> + use<> {
         let counts = self.statuses.get(&(app.to_owned(), workflow.to_owned())).copied();
         UNFINISHED.into_iter().zip(counts.unwrap_or_default())
+    }
+
+    /// A workflow's sessions, from this one to the oldest.
+    pub fn of_workflow_from(&self, app: &str, workflow: &str, newest: Generation) -> impl Iterator<Item = Generation> {
+        let sessions = self.workflows.get(app).and_then(|workflows| workflows.get(workflow));
+        sessions.into_iter().flat_map(move |sessions| sessions.range(..=newest).rev().copied())
+    }
+
+    /// The sessions that may have a parent or an original, from this one to the oldest.
+    pub fn descendants_from(&self, newest: Generation) -> impl Iterator<Item = Generation> {
+        self.descendants.range(..=newest).rev().copied()
     }
 
     /// The held and the awaited permits of a limit, over all its keys.

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use crate::apps::model::provenance::{ORIGINAL_LABEL, PARENT_LABEL};
 use crate::apps::model::{Binding, Phase, RevisionId, SessionFlow, SessionHead};
 use crate::cluster::leases::Host;
 use crate::ids::{EntryTime, Generation};
@@ -23,6 +24,8 @@ pub(crate) struct Keys<'a> {
     pub(super) is_admitted: bool,
     pub(super) has_unplaced_seats: bool,
     pub(super) has_sized_children: bool,
+    /// It has recorded ancestors, or a label that names one.
+    pub(super) may_descend: bool,
     /// Its ancestors, while it has a pause of its own.
     pub(super) paused_below: Vec<Generation>,
     pub(super) bytes: u64,
@@ -46,6 +49,8 @@ impl<'a> Keys<'a> {
             is_admitted: session.lifecycle.admitted,
             has_unplaced_seats: session.placement.unplaced().next().is_some(),
             has_sized_children: session.children.sized().next().is_some(),
+            may_descend: session.provenance.as_ref().is_some_and(|it| !it.ancestors.is_empty())
+                || [PARENT_LABEL, ORIGINAL_LABEL].iter().any(|label| session.labels.contains_key(*label)),
             paused_below: paused_below(session),
             bytes: session.memory(),
             offloaded_bytes: session.offloaded_bytes(),
@@ -68,6 +73,7 @@ impl<'a> Keys<'a> {
             is_admitted: self.is_admitted,
             has_unplaced_seats: self.has_unplaced_seats,
             has_sized_children: self.has_sized_children,
+            may_descend: self.may_descend,
             paused_below: self.paused_below,
             bytes: self.bytes,
             offloaded_bytes: self.offloaded_bytes,

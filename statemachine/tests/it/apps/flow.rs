@@ -1,5 +1,6 @@
 //! Flow control of application sessions and their steps. `REKINDLE_SEEDS=N` runs more seeds; a failure names its seed.
 
+mod batches;
 mod clock;
 pub(crate) mod cluster;
 mod imports;
@@ -8,3 +9,4 @@ mod leases;
 mod limits;
 mod sessions;
 mod several_limits;
+mod shown_steps;

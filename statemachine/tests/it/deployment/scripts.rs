@@ -310,6 +310,7 @@ impl Script {
             | Command::RaiseLevel { .. }
             | Command::SetClock { .. }
             | Command::ImportSession { .. }
+            | Command::Batch { .. }
             | Command::App(_)
             | Command::CreateToken { .. }
             | Command::RevokeToken { .. }

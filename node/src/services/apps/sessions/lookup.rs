@@ -158,7 +158,7 @@ fn read<T: DeserializeOwned>(cluster: &ClusterService, key: &[u8]) -> Result<Opt
 
 /// The session's details without questions that already have an answer. The state keeps those until the agent consumes the answer.
 fn shown_details(session: &AppSession, revision: &Revision) -> Details {
-    let mut details = Details::of(session, revision);
+    let mut details = Details::shown(session, revision);
     for (role, shown) in (0..).map(RoleId).zip(&mut details.roles) {
         shown
             .question

@@ -1,5 +1,7 @@
 //! Pages of sessions that match a filter: the unfinished ones from the state, merged with the summaries in the history.
 
+mod shortlist;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,6 +21,7 @@ use rekindle_statemachine::apps::summary::{Status, Summary};
 use rekindle_statemachine::apps::{Apps, Retrying};
 use rekindle_statemachine::ids::{Generation, SessionId};
 
+use self::shortlist::Shortlist;
 use super::{lookup, stored, waiting};
 use crate::raft::history::HistoryStore;
 use crate::raft::history::search_index::Candidates;
@@ -53,8 +56,11 @@ pub(crate) async fn sessions(
     }
     request.search.make_ascii_lowercase();
     let limit = if request.limit == 0 { DEFAULT_PAGE } else { (request.limit as usize).min(MAX_PAGE) };
-    let state = cluster.replica.view();
-    let (apps, store) = (state.apps().clone(), cluster.consensus.history().clone());
+    let store = cluster.consensus.history().clone();
+    store.flush_before_search().await.map_err(|_| stopping())?;
+    let (state, shortlist) =
+        cluster.replica.with_state(|state, _| (state.view(), Shortlist::of(state, &request, newest)));
+    let apps = state.apps().clone();
     let (app, workflow) = apps.split_name(&request.app);
     let workflow = workflow.to_owned();
     request.app = app.to_owned();
@@ -78,7 +84,7 @@ pub(crate) async fn sessions(
     let page = move || {
         let finished = search.finished(&store, newest).map_err(unreadable)?;
         let stored = search.stored(&state, newest);
-        Ok::<_, RequestError>(search.unfinished(newest).merge(finished, stored, limit))
+        Ok::<_, RequestError>(search.unfinished(&shortlist).merge(finished, stored, limit))
     };
     let mut page = cluster.limiter.work(page).await.ok_or_else(stopping)??;
     for session in &mut page.sessions {
@@ -93,7 +99,8 @@ pub(crate) fn open_steps_by_app(apps: &Apps, store: &HistoryStore) -> io::Result
     let search = Search::unrestricted(apps, v1::AppListRequest { orphaned: true, ..Default::default() });
     let newest = Generation(u64::MAX);
     let mut counts = BTreeMap::new();
-    for summary in search.finished(store, newest)?.sessions.into_iter().chain(search.unfinished(newest).sessions) {
+    let unfinished = search.unfinished(&Shortlist::all(newest));
+    for summary in search.finished(store, newest)?.sessions.into_iter().chain(unfinished.sessions) {
         *counts.entry(summary.app).or_default() += summary.orphans;
     }
     Ok(counts)
@@ -233,14 +240,13 @@ impl Search {
         version_of("") == wanted || wanted.split_once('=').is_some_and(|(role, version)| version_of(role) == version)
     }
 
-    fn unfinished(&self, newest: Generation) -> Matches {
+    fn unfinished(&self, shortlist: &Shortlist) -> Matches {
         let mut found = Matches::default();
         if !self.wants(false) {
             return found;
         }
         // Sessions start in the order of their generations.
-        for session in self.apps.sessions_from(newest).take_while(|it| it.lifecycle.started.0 >= self.request.since_ms)
-        {
+        for session in shortlist.sessions(&self.apps).take_while(|it| it.lifecycle.started.0 >= self.request.since_ms) {
             if !found.admits(session.generation, self.limit) {
                 break;
             }
@@ -292,7 +298,7 @@ impl Search {
     }
 
     fn finished(&self, store: &HistoryStore, newest: Generation) -> io::Result<Matches> {
-        match store.candidates(&self.request) {
+        match store.candidates(&self.request, &self.workflow) {
             _ if !self.wants(true) => Ok(Matches::default()),
             Some(candidates) => self.read_candidates(store, candidates, newest),
             None => self.scan(store, newest),

@@ -1,0 +1,46 @@
+//! The ends of the journals give the same summaries of steps as the whole journals.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::command::AppCommand;
+use rekindle_statemachine::apps::journal::{Attempt, Event, Record, Report, StepOutcome, Verdict};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::summary::Details;
+
+use super::cluster::{Cluster, Random, spec, start};
+
+const OUTCOMES: u64 = 2_000;
+
+#[test]
+fn long_journals_with_retries_far_apart_are_shown_exactly() {
+    // One step of each role fails again and again, once in about this many outcomes.
+    for spacing in [2, 20, 45, 60] {
+        let mut cluster = Cluster::new(spec(None, RevisionSpec::default()));
+        cluster.start(start("long", "", 0)).expect("started");
+        cluster.schedule();
+        let mut random = Random(spacing);
+        let mut failures = [0, 0];
+        let mut records = Vec::new();
+        for order in 1..=OUTCOMES {
+            let role = RoleId(u16::from(random.below(8) == 0));
+            let (attempt, verdict) = if order % spacing == 0 {
+                failures[role.index()] += 1;
+                let number = failures[role.index()];
+                (Attempt { key: format!("flaky/{number}"), name: "flaky".to_owned(), number }, Verdict::Error)
+            } else {
+                (Attempt { key: format!("step#{order}/1"), name: "step".to_owned(), number: 1 }, Verdict::Ok)
+            };
+            let error = order.to_string();
+            let outcome = StepOutcome { attempt, verdict, value: Payload::default(), error, order, time: cluster.now };
+            records.push(Record::Event { role, event: Event::Step(outcome.into()) });
+        }
+        let session = cluster.session("long");
+        let report = Report { session: session.generation, epoch: session.placement.epoch, sequence: 1, records };
+        cluster.apply(AppCommand::Report(report)).expect("current");
+        let session = cluster.session("long");
+        let revision = cluster.machine.apps().revision(session.revision).expect("its revision");
+        let whole = Details::of(session, revision);
+        assert!(whole.steps.iter().any(|step| step.errors.len() > 1), "{spacing}: {:?}", whole.steps);
+        assert_eq!(Details::shown(session, revision), whole, "{spacing}");
+    }
+}
