@@ -17,6 +17,7 @@ use rekindle_statemachine::apps::session::{Binding, SessionHead};
 use rekindle_statemachine::apps::spread::{self, Place, Seat, Share};
 use rekindle_statemachine::ids::{AgentId, SessionId, SessionSecret};
 
+use super::affinity;
 use super::spreading::{Target, distribute, has_label, subtract};
 use crate::state::app_hub::Offer;
 
@@ -62,6 +63,20 @@ impl Candidate {
 
     fn fits(&mut self, state: &StateMachine, demand: &Resources) -> bool {
         self.free(state).is_none_or(|free| demand.iter().all(|(name, count)| free.get(name) >= Some(count)))
+    }
+
+    /// Whether it can run a session that requests no resources.
+    fn takes(
+        &self,
+        state: &StateMachine,
+        session: &SessionId,
+        (spec, binding): (&RevisionSpec, &Binding),
+        outages: &Outages,
+    ) -> bool {
+        self.load < SESSIONS_PER_AGENT
+            && state.accepts(&self.offer.host, session)
+            && self.has_labels(state, &spec.roles)
+            && self.offer.serves(spec, binding, outages)
     }
 
     fn is(&self, agent: Option<&AgentId>) -> bool {
@@ -114,16 +129,18 @@ impl<'a> Placement<'a> {
         (spec, binding): (&RevisionSpec, &Binding),
         wanted: Option<&AgentId>,
     ) -> Option<Host> {
-        let state = self.state;
-        let able = self.agents.iter_mut().filter(|it| it.load < SESSIONS_PER_AGENT);
-        let able = able.filter(|it| {
-            state.accepts(&it.offer.host, session)
-                && it.has_labels(state, &spec.roles)
-                && it.offer.serves(spec, binding, &self.outages)
-        });
+        let able = self.agents.iter_mut().filter(|it| it.takes(self.state, session, (spec, binding), &self.outages));
         let agent = able.min_by_key(|agent| (!agent.is(wanted), agent.load))?;
         agent.load += 1;
         Some(agent.offer.host.clone())
+    }
+
+    fn usual_agent(&self, session: &SessionHead, spec: &RevisionSpec) -> Option<AgentId> {
+        (self.agents.len() > 1 && affinity::applies(session, spec)).then_some(())?;
+        let able =
+            self.agents.iter().filter(|it| it.takes(self.state, &session.id, (spec, &session.binding), &self.outages));
+        let loads: Vec<_> = able.map(|it| (&it.offer.host.agent, it.load)).collect();
+        affinity::choose(&session.id, &loads).cloned()
     }
 
     /// The least loaded agent to which a role can move now. Unless the session is spread over agents, all its roles must fit there.
@@ -157,7 +174,8 @@ impl<'a> Placement<'a> {
         let spec = state.apps().spec_of(session);
         let wanted = session.placement.destinations().next().map(|(_, agent)| agent);
         if demand.is_empty() {
-            return self.choose_for(&session.id, (spec, &session.binding), wanted);
+            let usual = self.usual_agent(session, spec);
+            return self.choose_for(&session.id, (spec, &session.binding), wanted.or(usual.as_ref()));
         }
         if self.unmet.contains(&demand) {
             return None;
