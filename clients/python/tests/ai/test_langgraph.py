@@ -33,6 +33,20 @@ def invoking(graph, input=None):
     return workflow(lambda ctx: graph.ainvoke(input or {"log": []}))
 
 
+def test_the_permits_of_a_node_get_its_input():
+    limit = rekindle.Permit("tokens", cost=lambda state: len(state["log"]))
+    graph = durable(single(lambda state: {"log": []}).compile(), nodes={"node": {"limit": limit}})
+    app = rekindle.App("limited")
+    app.limit("tokens", rate="1/h")
+
+    @app.workflow
+    async def twice(ctx):
+        for _ in range(2):
+            await graph.ainvoke({"log": [1, 2, 3]})
+
+    assert round(simulate(twice).elapsed.total_seconds() / 3600) == 3
+
+
 def test_branches_run_in_parallel_and_routers_are_recorded(sessions):
     meeting, calls = threading.Barrier(3, timeout=60), []
 

@@ -57,6 +57,25 @@ def test_hand_offs_and_tools_are_steps_whose_changes_a_replay_repeats(model, ses
     assert calls == ["handoff"]
 
 
+def test_the_permits_of_a_model_get_its_prompt_and_those_of_a_tool_its_arguments(model):
+    seen = []
+    options = {"limit": rekindle.Permit("tokens", cost=lambda request: seen.append(request) or 2)}
+    app = rekindle.App("limited")
+    app.limit("tokens", rate="100/s")
+    model.script = calling(("pick", {"seat": "3A"}))
+
+    @function_tool
+    def pick(seat: str) -> str:
+        return "picked"
+
+    @app.workflow
+    async def main(ctx):
+        await Runner.run(Agent("seats", model="mock", tools=[pick]), "a seat", model_step=options, tool_step=options)
+
+    run(main, replay=False)
+    assert seen == ["a seat", {"seat": "3A"}, 'a seat\n{"seat": "3A"}\npicked']
+
+
 @dataclass
 class Journey:
     trip: Trip

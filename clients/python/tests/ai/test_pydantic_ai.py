@@ -122,6 +122,21 @@ def test_model_calls_wait_for_a_declared_limit(model):
     assert simulate(twice).elapsed >= timedelta(minutes=59)
 
 
+def test_a_model_call_costs_what_its_prompt_says(model):
+    limits = ["provider", rekindle.Permit("tokens", key=lambda _: rekindle.labels()["tenant"], cost=len)]
+    agent = Agent(MODEL, capabilities=[Durability(model_step={"limit": limits})])
+    app = rekindle.App("limited")
+    app.limit("provider", concurrent=1)
+    app.limit("tokens", rate="1/h")
+    model.script = lambda request: Reply("hello")
+
+    @app.workflow
+    async def twice(ctx):
+        return [(await agent.run("seven c")).output for _ in range(2)]
+
+    assert round(simulate(twice, labels={"tenant": "ada"}).elapsed / timedelta(hours=1)) == 7
+
+
 def test_an_unknown_step_option_is_refused():
     with pytest.raises(rekindle.UsageError, match="unknown step option 'idempotant'"):
         Durability(tool_step={"idempotant": True})
