@@ -4,8 +4,8 @@
 //!
 //! All work is derived from the state, so the next leader finishes anything that this one leaves undone.
 
-pub(crate) mod affinity;
-mod children;
+mod affinity;
+pub(crate) mod children;
 mod loading;
 pub(super) mod placement;
 mod returns;
