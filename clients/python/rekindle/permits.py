@@ -54,7 +54,7 @@ Limits = str | Permit | Sequence[str | Permit]
 def _tokens(name: str, cost: Any) -> int:
     if isinstance(cost, bool) or not isinstance(cost, numbers.Real) or cost < 0 or not cost <= _MAX_COST:
         raise UsageError(f"the cost for limit `{name}` must be a number from 0 to {_MAX_COST}, but is {cost!r}")
-    return max(1, math.ceil(cost))
+    return max(1, math.ceil(float(cost)))
 
 
 def key_text(key: object) -> str:

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Apps;
 use super::fair_queue::{FairQueue, Item};
 use super::keys::Keys;
-use crate::apps::model::interactions::permits::{Need, Stage};
+use crate::apps::model::interactions::permits::{Need, Permit, Stage};
 use crate::apps::model::{BucketId, Deficit, Erasure, Limit, Rate, SessionHead, StepLimit};
 use crate::cluster::features::{Feature, Level};
 use crate::ids::{EntryTime, Generation};
@@ -107,9 +107,17 @@ impl Buckets {
         Buckets { refills, ..Buckets::default() }
     }
 
-    pub(crate) fn update(&mut self, session: &Keys<'_>, app: &str, is_added: bool) {
+    /// Adds or removes a session's permits. It skips those that are the same in `other`, the session on the other side of the change.
+    pub(crate) fn update(&mut self, session: &Keys<'_>, other: Option<&Keys<'_>>, app: &str, is_added: bool) {
+        let place = |keys: &Keys<'_>| (keys.generation, keys.flow.priority(), keys.flow.lane());
+        let comparable = other.filter(|other| !other.flow.permits().is_empty() && place(other) == place(session));
+        let others = comparable.map_or(&[][..], |other| other.flow.permits());
+        // Permits are in the order of their numbers.
+        let is_changed = |permit: &&Permit| {
+            !others.binary_search_by_key(&permit.number, |it| it.number).is_ok_and(|at| others[at] == **permit)
+        };
         let count = |count: &mut u64, by: u64| *count = if is_added { *count + by } else { *count - by };
-        for permit in session.flow.permits() {
+        for permit in session.flow.permits().iter().filter(is_changed) {
             let number = permit.number;
             if let Some(need) = permit.awaited() {
                 let waiter = Waiter { since: permit.since, session: session.generation, number, cost: need.cost };

@@ -123,7 +123,7 @@ impl AppIndex {
             changes(|old, new| is_same_stage(old, new) && old.is_admitted == new.is_admitted && old.flow == new.flow)
         {
             self.admissions.update(keys, app, is_added);
-            self.buckets.update(keys, app, is_added);
+            self.buckets.update(keys, if is_added { before } else { after }, app, is_added);
         }
         self.bytes = self.bytes + after.map_or(0, |keys| keys.bytes) - before.map_or(0, |keys| keys.bytes);
         self.offloaded_bytes += after.map_or(0, |keys| keys.offloaded_bytes);
