@@ -113,7 +113,7 @@ pub(crate) enum App {
         /// Only those of this app
         app: Option<String>,
     },
-    /// Stop an app's schedules and reject new sessions; its running sessions continue
+    /// Delete an app's schedules, also those of clients, and reject new sessions; its running sessions continue
     Delete {
         /// Name of the app
         app: String,
