@@ -50,7 +50,7 @@ pub(crate) async fn check(directory: &str) -> Result {
 
     let all = Filter::default().app(APP).label("test", "client").page_size(2);
     let ids = |filter| sessions.client.list(filter).map_ok(|info| info.id).try_collect::<Vec<_>>();
-    assert_eq!(ids(all.clone()).await?.len(), 5);
+    assert_eq!(ids(all.clone().roots()).await?.len(), 5);
     assert_eq!(ids(all.status(Status::Cancelled)).await?, ["client:cancel"]);
     Ok(())
 }
@@ -100,6 +100,8 @@ async fn results(sessions: &Sessions<'_>) -> Result {
     let handle = sessions.start("streams", "streams", Value::Null).await?;
     let values: Vec<_> = handle.stream::<String>(None).map_ok(|event| event.value).take(3).try_collect().await?;
     assert_eq!(values, [Some("token".to_owned()), None, Some("token".to_owned())]);
+    let merged = handle.stream_with_children::<String>(None).try_next().await?;
+    assert_eq!(merged.and_then(|event| event.session).as_deref(), Some(handle.id()));
     std::fs::write(format!("{}/streams/finish", sessions.directory), "")?;
     handle.result::<()>().await?;
 

@@ -204,7 +204,8 @@ def test_a_token_without_values_operates_a_session(guarded):
         full.session("first").result(TIMEOUT)
         with pytest.raises(rekindle.Forbidden):
             handle.result(TIMEOUT)
-        assert [child.labels for child in blind.list(labels={"parent": "first"})] == [{"parent": "first"}]
+        [child] = blind.list(labels={"parent": "first"})
+        assert child.labels == {"parent": "first", "person": "[hidden]"}
         labels = dict.fromkeys(("parent", "forked_from", "schedule", "restored_from", "erased"), "<label of bob>")
         full.start("vault", "child", id="labelled", labels=labels)
         assert blind.session("labelled").status().labels == dict.fromkeys(labels, "[hidden]")
