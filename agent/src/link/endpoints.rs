@@ -232,7 +232,8 @@ impl Endpoints {
     /// Attaches to the leader directly, once it is reachable at another endpoint than the current one. That replaces the current stream.
     pub(crate) fn shortcut(&mut self, hello: v1::Hello) -> BoxFuture<'static, Attached> {
         let mut others = self.known.clone();
-        others.retain(|endpoint| Some(endpoint) != self.current.as_ref());
+        let current = self.current.clone();
+        others.retain(|endpoint| Some(endpoint) != current.as_ref());
         let routes: Vec<_> = others.into_iter().filter_map(|it| Some((self.route(&it).ok()?, it))).collect();
         let search = async move {
             let mut backoff = Backoff::new(INITIAL_SHORTCUT_BACKOFF, MAX_SHORTCUT_BACKOFF);
@@ -240,8 +241,11 @@ impl Endpoints {
                 tokio::time::sleep(backoff.next_wait()).await;
                 for (route, endpoint) in &routes {
                     let attempt = open(endpoint, route.clone(), &hello, RelayPolicy::Deny);
-                    if let Ok(Ok(attached)) = tokio::time::timeout(MAX_ATTACH_TIMEOUT, attempt).await {
-                        return attached;
+                    match tokio::time::timeout(MAX_ATTACH_TIMEOUT, attempt).await {
+                        Ok(Ok(attached)) => return attached,
+                        // The current stream is direct already.
+                        Ok(Err(status)) if named_leader(&status) == current => return std::future::pending().await,
+                        Ok(Err(_)) | Err(_) => {}
                     }
                 }
             }
@@ -345,6 +349,11 @@ async fn open(endpoint: &str, route: Route, hello: &v1::Hello, relays: RelayPoli
     let mut receiver = client.attach(request).await?.into_inner();
     let first = receiver.message().await?.ok_or_else(|| Status::unavailable("the stream closed immediately"))?;
     Ok(Attached { sender, receiver, first, hello_at, route, endpoint: endpoint.to_owned(), relays })
+}
+
+fn named_leader(status: &Status) -> Option<String> {
+    let Verdict::NotLeader { endpoint, .. } = verdict(status) else { return None };
+    endpoint.as_deref().map(strip_scheme)
 }
 
 fn strip_scheme(endpoint: &str) -> String {
