@@ -51,7 +51,7 @@ fn a_hundred_cancellations_take_two_entries_for_each_stage() {
 
     let joined = cluster.machine.join((0..100).map(cancel).collect());
     assert_eq!(commit(&mut cluster, joined), expected);
-    assert!(cluster.sessions().all(|session| session.lifecycle.stop.is_some()));
+    assert!(cluster.sessions().all(|session| session.lifecycle.is_stopping()));
     cluster.restart_agent();
     let host = Some(cluster.host.clone());
     let wake = |session| (None, Command::App(AppCommand::Wake { session, host: host.clone() }));
@@ -82,7 +82,7 @@ fn a_repeated_member_does_not_cancel_the_next_session_with_its_id() {
     cluster.control("0", Action::Terminate);
     cluster.start(Start { reuses_finished: true, ..start("0", "", 0) }).expect("started");
     assert_eq!(commit(&mut cluster, joined), [Reply::Batch(vec![DONE; 2])]);
-    assert!(cluster.session("0").lifecycle.stop.is_none());
+    assert!(!cluster.session("0").lifecycle.is_stopping());
 }
 
 #[test]
@@ -106,5 +106,5 @@ fn a_batch_starts_at_most_one_session() {
     let repeated = finish(&cluster, 1);
     assert_eq!(commit(&mut cluster, vec![repeated]), [DONE]);
     assert_ne!(cluster.session("0").generation, cluster.session("1").generation);
-    assert!(cluster.sessions().all(|session| session.lifecycle.stop.is_none()));
+    assert!(cluster.sessions().all(|session| !session.lifecycle.is_stopping()));
 }
