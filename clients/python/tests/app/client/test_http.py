@@ -210,12 +210,27 @@ def test_an_admin_erases_by_label(dev, api, tmp_path):
     assert dev.json("session", "erase", "--from", tmp_path / "receipt")["sessions"] == receipt["sessions"]
 
 
+def test_a_schedule_is_set_read_and_deleted(api: httpx.Client) -> None:
+    path = "/apps/shop/schedules/ada"
+    body = {"cron": "0 0 29 2 *", "input": {}, "labels": {"tenant": "ada"}, "max_late_ms": 60_000}
+    for change in ({"cron": "often"}, {"timezone": "Mars"}, {"overlap": "never"}, {"max_late": 1}, {"max_late_ms": 0}):
+        assert error(api.put(path, json=body | change)) == (400, "INVALID")
+    assert error(api.get(path)) == (404, "UNKNOWN_SCHEDULE")
+    assert [api.put(path, json=body).status_code for _ in range(2)] == [201, 200]
+    schedule = api.get(path).json()
+    assert schedule.items() >= body.items()
+    assert set(schedule) == set(api.get("/openapi.json").json()["components"]["schemas"]["Schedule"]["required"])
+    assert api.get("/apps/shop/schedules?label=tenant=ada").json() == {"schedules": [schedule], "next_page_token": None}
+    assert api.delete(path).status_code == 204
+    assert error(api.delete(path)) == (404, "UNKNOWN_SCHEDULE")
+
+
 def test_the_openapi_document_matches_the_server(api):
     document = api.get("/openapi.json").json()
     assert document["openapi"].startswith("3.1")
     for path, operations in document["paths"].items():
         for method in operations:
-            url = path.format(app="none", id="none", token="none", schedule="none", action="pause")
+            url = path.format(app="none", id="none", token="none", schedule="none", limit="none", action="pause")
             response = api.request(method, url)
             refusals = ("UNKNOWN_APP", "UNKNOWN_SESSION", "UNKNOWN_CALLBACK", "INVALID")
             refusals = ("FORBIDDEN",) if path == "/erasures" else refusals

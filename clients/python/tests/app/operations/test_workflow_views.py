@@ -261,6 +261,32 @@ def test_limits_are_shown_and_a_schedule_is_controlled(dev, page):
 
 
 @pytest.mark.slow
+def test_a_schedule_is_set_found_and_deleted(dev, page):
+    for number in range(30):
+        dev.admin.schedules.set("counter.report", f"t{number:02}", "0 0 29 2 *", labels={"tenant": f"{MARKUP} {number}"})
+    page.click("Apps", "Schedules from clients: 30")
+    page.reads(f"tenant={MARKUP} 0", "#client-schedules")
+    page.click("Next page")
+    page.reads("t29", "#client-schedules")
+    page.browser.evaluate("document.querySelector('#set-schedule summary').click()")
+    page.fill("Workflow", "counter.report")
+    page.fill("Schedule name", "ada")
+    page.fill("Times (cron)", "often")
+    page.click("Set the schedule")
+    page.reads("is not a cron expression", ".notice")
+    page.fill("Times (cron)", "0 0 29 2 *")
+    page.click("Set the schedule")
+    page.reads("Created ada.")
+    page.fill("Find by name", "ada")
+    page.reads("ada", "#client-schedules table")
+    page.check("schedules")
+    page.click("Delete", "Delete the schedule")
+    page.reads("Deleted ada.")
+    assert dev.admin.schedules.get("counter", "ada") is None
+    assert all(dev.admin.schedules.delete("counter", f"t{number:02}") for number in range(30))
+
+
+@pytest.mark.slow
 def test_the_prompt_and_the_tokens_of_an_agent_are_readable(dev, page):
     page.start("counter.assist", {"Input": MARKUP, "Session id": "chat"})
     tokens = dev.admin.session("chat").result(TIMEOUT)
