@@ -266,7 +266,7 @@ pub(super) fn id_or_filters(id: Arg) -> Arg {
 fn id_or_selection(id: Arg) -> Arg {
     id.help("Id of the session; without it, the command acts on the sessions that match the filters")
         .required_unless_present_any(["SessionFilter", "all"])
-        .conflicts_with_all(["SessionFilter", "all"])
+        .conflicts_with_all(["SessionFilter", "all", "inherited"])
 }
 
 /// The `session` commands that exist only for apps.

@@ -78,9 +78,9 @@ impl v1::cluster_server::Cluster for ClusterService {
     }
 
     async fn find_session(&self, request: Request<v1::FindSessionRequest>) -> Answer<v1::FoundSession> {
-        let (_, request) = self.admission.admit(request).await?;
+        let (caller, request) = self.admission.admit(request).await?;
         self.before_reading(request.stale).await?;
-        Ok(Response::new(lookup::find(self, &SessionId(request.session))?))
+        Ok(Response::new(lookup::find(self, &caller.access()?, &SessionId(request.session))?))
     }
 
     async fn get_agent(&self, request: Request<v1::GetAgentRequest>) -> Answer<v1::AgentDetails> {

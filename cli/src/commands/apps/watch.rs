@@ -19,7 +19,7 @@ pub(super) enum Event {
     Log(v1::AppLogLine),
     Recovery(v1::AppRecovery),
     Question(String, v1::AppQuestion),
-    /// The session is delayed or queued, for this reason.
+    /// The session is delayed or queued, or a descendant has paused, for this reason.
     Held(v1::AppStatus, String),
 }
 
@@ -30,6 +30,9 @@ impl Event {
             Event::Log(line) => text::log_line(line),
             Event::Recovery(recovery) => format!("recovery: {}", text::recovery(recovery)),
             Event::Question(role, question) => text::question(role, question),
+            Event::Held(status @ (v1::AppStatus::Running | v1::AppStatus::Waiting), reason) => {
+                format!("{}: {}", status_name(*status), shown(reason))
+            }
             Event::Held(status, reason) => format!("{} {}", status_name(*status), shown(reason)).trim_end().to_owned(),
         }
     }
@@ -93,7 +96,11 @@ impl Progress {
         let mut events: Vec<_> = recoveries.cloned().map(Event::Recovery).collect();
         let asked = now.questions().filter(|question| !before.questions().any(|old| old == *question));
         events.extend(asked.map(|(role, question)| Event::Question(role.to_owned(), question.clone())));
-        if now.status != before.status && matches!(now.status(), v1::AppStatus::Delayed | v1::AppStatus::Queued) {
+        let is_held =
+            now.status != before.status && matches!(now.status(), v1::AppStatus::Delayed | v1::AppStatus::Queued);
+        let is_blocked =
+            !now.paused_descendant.is_empty() && now.finished_ms == 0 && now.status() != v1::AppStatus::Paused;
+        if is_held || (is_blocked && now.paused_descendant != before.paused_descendant) {
             events.push(Event::Held(now.status(), now.reason.clone()));
         }
         events

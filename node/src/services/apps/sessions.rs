@@ -22,4 +22,4 @@ pub(super) mod signal_types;
 pub(super) mod signals;
 pub(super) mod snapshots;
 pub(super) mod stored;
-pub(super) mod waiting;
+pub(crate) mod waiting;

@@ -7,13 +7,17 @@ use rekindle_proto::v1::found_session::Kind;
 use rekindle_statemachine::access::Access;
 use rekindle_statemachine::ids::SessionId;
 
-use crate::services::apps::sessions::{lookup, search};
+use crate::services::apps::sessions::{lookup, search, waiting};
 use crate::services::cluster::ClusterService;
 
-pub(super) fn find(cluster: &ClusterService, id: &SessionId) -> Result<v1::FoundSession, RequestError> {
-    let summary = lookup::summary(cluster, id)?;
-    let generation = summary.generation.0;
-    Ok(v1::FoundSession { generation, kind: Some(Kind::App(Box::new(convert::summary(summary)))) })
+pub(super) fn find(
+    cluster: &ClusterService,
+    access: &Access,
+    id: &SessionId,
+) -> Result<v1::FoundSession, RequestError> {
+    let mut session = convert::summary(lookup::summary(cluster, id)?);
+    waiting::describe(&cluster.replica, access, &mut session);
+    Ok(v1::FoundSession { generation: session.generation, kind: Some(Kind::App(Box::new(session))) })
 }
 
 /// Without a request for `apps`, it lists the stored deployment sessions, whose blobs the agents have to keep.

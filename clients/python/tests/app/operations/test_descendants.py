@@ -140,6 +140,15 @@ def test_every_ancestor_names_a_paused_descendant(served, cluster, family):
     assert (top.status().paused_descendant, top.status().reason) == (None, "")
 
 
+def test_a_watch_reports_the_pause_of_a_descendant(cluster, family):
+    top, child, grandchild = family
+    cluster.spawn(log := f"watch-{top.id}", "session", "watch", top.id)
+    grandchild.pause()
+    until(lambda: f"its descendant `{grandchild.id}` is paused" in cluster.log_tail(log))
+    child.pause()
+    until(lambda: f"its child `{child.id}` is paused" in cluster.log_tail(log))
+
+
 def test_replays_forks_snapshots_and_trials_read_the_labels_of_the_start(served, cluster, tmp_path):
     original = served.start(relabelled, labels={"tenant": "ada"})
     until(lambda: original.status() == "waiting")
