@@ -40,6 +40,25 @@ test("a limited step is refused inside a step without its limit", async () => {
   assert.equal(await testing.run(batch, "provider"), "paid");
 });
 
+test("a step waits for all its limits, each with its key and cost", async () => {
+  const metered = new App("metered").limit("provider", { concurrent: 1 }).limit("tokens", { rate: "1/h" });
+  const tokens = { name: "tokens", key: (tenant: string) => tenant, cost: (_tenant: string, cost: number) => cost };
+  const ask = step("ask", (_tenant: string, _cost: number) => undefined, { limit: ["provider", tokens] });
+  const asking = metered.workflow("asking", async (_ctx, cost: number) => {
+    const began = Date.now();
+    const hours = [];
+    for (const tenant of ["ada", "bob", "ada"]) {
+      await ask(tenant, cost);
+      hours.push(Math.round((Date.now() - began) / 3_600_000));
+    }
+    return hours;
+  });
+  assert.deepEqual(await testing.run(asking, 2.5), [0, 0, 3]);
+  await assert.rejects(testing.run(asking, NaN), /the cost for limit `tokens` must be a number/);
+  assert.throws(() => step("many", () => 1, { limit: ["a", "b", "c", "d", "e"] }), /at most 4/);
+  assert.throws(() => step("keyed", () => 1, { limit: ["a"], limitKey: "k" }), /`limitKey` needs the name of one limit/);
+});
+
 test("a three-day timeout passes at once, and no crash charges twice", async () => {
   const keys = new Set();
   const steps = new Map([[charge, (cents: number) => `${keys.add(idempotencyKey()).size} x ${cents}`]]);

@@ -6,6 +6,7 @@ pub(crate) mod durations;
 mod erasure;
 mod feeds;
 mod handle;
+mod limits;
 mod models;
 mod proxies;
 mod rollback;

@@ -44,7 +44,7 @@ pub use instance::cancellation::Cancellation;
 pub use instance::mailbox::Message;
 pub use instance::pulse::Heartbeat;
 pub use labels::labels;
-pub use limit::Limit;
+pub use limit::{Limit, Permit};
 pub use logging::{SkipReplays, is_replaying};
 pub use payload::{Decode, Encode, Payload};
 pub use rekindle_macros::{protocol, role, step};

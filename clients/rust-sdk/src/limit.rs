@@ -1,18 +1,45 @@
-//! Declares the rate and concurrency limits that an app's steps share.
+//! Declares the rate and concurrency limits that an app's steps share, and what a step needs of them.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::error::shortened;
+use crate::frames::{KEY_BYTES, StepLimit};
 use crate::payload::milliseconds;
 
-/// A limit for [`App::limit`](crate::App::limit). It needs a rate, a concurrency or both.
+/// One of a step's limits, for [`Step::permit`](crate::Step::permit).
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Permit(pub(crate) StepLimit);
+
+impl Permit {
+    /// A permit of the limit that [`App::limit`](crate::App::limit) declares under this name.
+    pub fn new(name: &str) -> Self {
+        Permit(StepLimit { name: name.to_owned(), key: String::new(), cost: None })
+    }
+
+    /// Each key has the whole limit to itself.
+    pub fn key(mut self, key: &str) -> Self {
+        shortened(key, KEY_BYTES).clone_into(&mut self.0.key);
+        self
+    }
+
+    /// Each attempt counts so often against the limit's rate, at least once, and once against its concurrency. An attempt that costs more
+    /// than the burst waits until the whole burst is available, and later attempts wait until the rate has made up for the rest.
+    pub fn cost(mut self, cost: u32) -> Self {
+        self.0.cost = (cost > 1).then_some(cost);
+        self
+    }
+}
+
+/// The values of a limit. [`App::limit`](crate::App::limit) needs a rate, a concurrency or both.
 #[derive(Clone, Copy, Debug, Default)]
 #[must_use]
 pub struct Limit {
-    rate: Option<(u32, Duration)>,
-    burst: Option<u32>,
-    concurrent: Option<u32>,
+    pub(crate) rate: Option<(u32, Duration)>,
+    pub(crate) burst: Option<u32>,
+    pub(crate) concurrent: Option<u32>,
 }
 
 impl Limit {

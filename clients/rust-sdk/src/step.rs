@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::error::{BoxError, Error, ErrorKind, Result, find, shortened};
-use crate::frames::{KEY_BYTES, PostInfo, RequestSignature, StepLimit};
+use crate::frames::{PostInfo, RequestSignature};
 use crate::instance::attempt::nested_limits::{self, NestedLimits};
 use crate::instance::cancellation::Cancellation;
 use crate::instance::compensations::Undo;
@@ -228,8 +228,18 @@ impl<T: Encode + Decode + 'static> Step<T> {
     }
 
     /// Like [`Step::limit`], but each key has the whole limit to itself.
-    pub fn limit_per_key(mut self, name: &str, key: &str) -> Self {
-        self.plan.options.limit = Some(StepLimit { name: name.to_owned(), key: shortened(key, KEY_BYTES).to_owned() });
+    pub fn limit_per_key(self, name: &str, key: &str) -> Self {
+        self.permit(crate::Permit::new(name).key(key))
+    }
+
+    /// Adds a limit with a key or a cost. It replaces an earlier one of that name, unless that has another key.
+    ///
+    /// Each attempt waits for all of its limits, whatever their order. While it waits for a limit with a key, it holds none without one.
+    /// More than four limits pause the session. Several limits or a cost need feature level 12.
+    pub fn permit(mut self, crate::Permit(limit): crate::Permit) -> Self {
+        let limits = &mut self.plan.options.limits;
+        limits.retain(|earlier| earlier.name != limit.name || !(earlier.key.is_empty() || earlier.key == limit.key));
+        limits.push(limit);
         self
     }
 

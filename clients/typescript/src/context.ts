@@ -2,6 +2,7 @@
 
 import type { Given, Workflow } from "./app.js";
 import type { Duration } from "./durations.js";
+import type { Limits } from "./flow.js";
 import type { Parser } from "./parser.js";
 import type { Restart } from "./replication.js";
 import type { Retry } from "./retry.js";
@@ -161,9 +162,11 @@ export interface StepOptions<T> {
   unknown?: StepFunction<T>;
   /** Runs if the session is cancelled, times out or fails. A role with checkpoints needs `app.compensation`. */
   compensate?: Compensate<T>;
-  /** Each attempt waits for this limit, which `app.limit` declares. */
-  limit?: string;
-  /** Each value has the whole limit to itself. */
+  /**
+   * Each attempt waits for all of these limits, whatever their order. While it waits for a limit with a key, it holds none without one.
+   */
+  limit?: Limits;
+  /** Beside the name of one limit, this is short for `limit: { name, key }`. */
   limitKey?: string | number;
 }
 

@@ -5,6 +5,7 @@ import { AppError, UsageError } from "./errors.js";
 
 const MAX_COUNT = 2 ** 32 - 1;
 const KEY_CHARACTERS = 1000;
+const MAX_LIMITS = 4;
 
 /** A limit needs `rate`, `concurrent` or both. */
 export interface LimitOptions {
@@ -16,11 +17,36 @@ export interface LimitOptions {
   burst?: number;
 }
 
-/** @internal The limit in a `step` frame. */
-export interface StepLimit {
+/**
+ * One of a step's limits. A function gets the step's arguments. It runs in the role, also in a replay, so it must have no effect.
+ *
+ * ```ts
+ * limit: ["provider", { name: "tenant", key: (ask: Ask) => ask.tenant }, { name: "tokens", cost: estimate }]
+ * ```
+ */
+export interface Permit {
+  /** A limit that `app.limit` declares. */
+  readonly name: string;
+  /** Each value has the whole limit to itself. */
+  readonly key?: string | number | ((...values: never[]) => string | number | undefined);
+  /**
+   * Each attempt counts so often against the limit's `rate`, and once against `concurrent`. It is rounded up, to at least 1. An attempt
+   * that costs more than `burst` waits until the whole burst is available, and later attempts wait until the rate has made up for the rest.
+   */
+  readonly cost?: number | ((...values: never[]) => number);
+}
+
+/** The option `limit` of a step: up to four. Several limits or a cost need feature level 12. */
+export type Limits = string | Permit | readonly (string | Permit)[];
+
+interface Demand {
   readonly name: string;
   readonly key: string;
+  readonly cost?: number;
 }
+
+/** @internal The limits in a `step` frame. Only a list has costs. */
+export type StepLimit = Demand | readonly Demand[];
 
 /** @internal Returns a limit as the manifest has it. */
 export function declareLimit(name: string, { rate, concurrent, burst, ...rest }: LimitOptions): object {
@@ -49,23 +75,52 @@ function parseRate(name: string, rate: string): { count: number; period_ms: numb
   return { count: Number(count), period_ms: periodMs };
 }
 
-function isCount(value: number): boolean {
+/** @internal */
+export function isCount(value: number): boolean {
   return Number.isInteger(value) && value >= 1 && value <= MAX_COUNT;
 }
 
-/** @internal Checks the options `limit` and `limitKey` of a step. */
+/** @internal Checks the options `limit` and `limitKey` of a step, and returns the permits that they stand for. */
+export function namedPermits(step: string, limit: Limits | undefined, limitKey?: string | number): Permit[] {
+  if (typeof limit === "string") return [{ name: limit, key: limitKey }];
+  if (limitKey !== undefined) throw new UsageError(`step \`${step}\`: \`limitKey\` needs the name of one limit; in a list, write \`{ name, key }\``);
+  const permits = [limit ?? []].flat().map((item): Permit => (typeof item === "string" ? { name: item } : { ...item }));
+  if (permits.length > MAX_LIMITS) throw new UsageError(`step \`${step}\` names ${permits.length} limits, but a step has at most ${MAX_LIMITS}`);
+  for (const permit of permits) {
+    if (typeof permit.name === "string" && Object.keys(permit).every((field) => ["name", "key", "cost"].includes(field))) continue;
+    throw new UsageError(`step \`${step}\`: \`limit\` must be the name of a limit, \`{ name, key, cost }\`, or a list of them`);
+  }
+  return permits;
+}
+
+/** @internal For a step that wraps the user's function: the functions of the permits get `value` instead of the step's arguments. */
+export function withArgument(permits: readonly Permit[], value: unknown): Permit[] {
+  return permits.map(({ name, key, cost = 1 }) => ({ name, key: () => applied(key, () => [value]), cost: () => applied(cost, () => [value]) }));
+}
+
+function applied<T extends string | number | undefined>(option: T | ((...values: never[]) => T), values: () => unknown[]): T {
+  return typeof option === "function" ? option(...(values() as never[])) : option;
+}
+
+/** @internal The limits of a call with these arguments. */
 export function stepLimit(
   declared: ReadonlyMap<string, object>,
   step: string,
-  name: string | undefined,
-  key: string | number | undefined,
+  permits: readonly Permit[],
+  values: () => unknown[],
 ): StepLimit | undefined {
-  if (name === undefined && key === undefined) return undefined;
-  if (name !== undefined && declared.has(name)) return { name, key: flowKey(key) };
-  const known = [...declared.keys()].map((known) => `\`${known}\``).join(", ") || "none";
-  throw new UsageError(
-    `step \`${step}\` names the limit \`${name}\`, but the app's limits are: ${known}; declare it with \`app.limit\``,
-  );
+  const demands = permits.map(({ name, key, cost = 1 }): Demand => {
+    if (!declared.has(name)) {
+      const known = [...declared.keys()].map((known) => `\`${known}\``).join(", ") || "none";
+      throw new UsageError(`step \`${step}\` names the limit \`${name}\`, but the app's limits are: ${known}; declare it with \`app.limit\``);
+    }
+    const tokens = applied(cost, values);
+    if (typeof tokens !== "number" || !(tokens >= 0 && tokens <= MAX_COUNT)) {
+      throw new UsageError(`the cost for limit \`${name}\` must be a number from 0 to ${MAX_COUNT}, but is ${String(tokens)}`);
+    }
+    return { name, key: flowKey(applied(key, values)), ...(tokens > 1 && { cost: Math.ceil(tokens) }) };
+  });
+  return demands.length > 1 || demands[0]?.cost !== undefined ? demands : demands[0];
 }
 
 /** @internal */

@@ -18,7 +18,7 @@ export * from "./errors.js";
 export type { DeadLetter, MapOptions, MapResult } from "./map.js";
 export type { Parser } from "./parser.js";
 export { Protocol } from "./protocol.js";
-export type { LimitOptions } from "./flow.js";
+export type { LimitOptions, Limits, Permit } from "./flow.js";
 export type { ConfinementOptions, SecretSource } from "./confinement.js";
 export type { ReplicationOptions, Restart } from "./replication.js";
 export { RetryAfter } from "./retry.js";

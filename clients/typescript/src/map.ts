@@ -6,6 +6,7 @@ import { decode, encode } from "./codecs/plain.js";
 import type { Context, StepOptions } from "./context.js";
 import { summary } from "./describe.js";
 import { AppError, CancelledError, NotExecuted, OutcomeUnknown, TerminalError } from "./errors.js";
+import { namedPermits, withArgument } from "./flow.js";
 import { csvRow, discard, replace, writeAt } from "./output.js";
 import { Protocol } from "./protocol.js";
 import { scope } from "./worker/steps/scope.js";
@@ -187,7 +188,8 @@ class Worker {
    * which kills its process is found in the same way.
    */
   async #outcomes(ctx: Context, items: unknown[], retries: boolean): Promise<Outcome[]> {
-    const { retry, timeout, limit } = this.options;
+    const { batch, retry, timeout } = this.options;
+    const limit = withArgument(namedPermits(this.name, this.options.limit), batch === undefined ? items[0] : items);
     // A test's crash runs reuse outcomes by their keys, and so cannot follow a batch that is halved differently.
     const unknown = scope.getStore()?.instance.environment.mock ? undefined : recordCrash;
     const options = { retry: retries ? retry : undefined, timeout, limit, args: [items], unknown };

@@ -2,6 +2,7 @@ import { JSON_TYPE } from "./codecs/envelope.js";
 import { decode, encode } from "./codecs/plain.js";
 import type { StepFunction, StepOptions } from "./context.js";
 import { PayloadError, UsageError } from "./errors.js";
+import { namedPermits } from "./flow.js";
 import type { Current } from "./hooks.js";
 import { type Labels, startLabels } from "./labels.js";
 import type { Parser } from "./parser.js";
@@ -20,7 +21,7 @@ interface Lookup<Arguments extends unknown[], Result> {
 
 /**
  * Makes each call of a function in a role a step. Outside a session, and inside another step, it is a plain call.
- * Inside a step that does not name its `limit`, it throws `UsageError`.
+ * Inside a step that does not name all of its limits, it throws `UsageError`.
  *
  * Declare it at the top level. A rollback then compares its calls by their arguments, and can finish and compensate one that
  * was interrupted.
@@ -38,11 +39,12 @@ export function step<Arguments extends unknown[], Result>(
     throw new UsageError(`the \`lookup\` of step \`${name}\` must be a function, and replaces \`unknown\``);
   }
   checkVaries(name, options.varies);
+  const limits = namedPermits(name, options.limit, options.limitKey).map((permit) => permit.name);
   const declaration = { name, run, lookup, options } as Declaration;
   declareStep(declaration);
   const callPlainly = async (values: Arguments): Promise<Result> => {
     const current = scope.getStore();
-    if (options.limit !== undefined) current?.attempt?.checkNested(name, options.limit);
+    for (const limit of limits) current?.attempt?.checkNested(name, limit);
     const mock = current?.instance.environment.mock?.({ kind: "nested", step: name, declaration, values: () => values });
     return mock ? (mock() as Result) : run(...values);
   };

@@ -18,7 +18,7 @@ struct Options {
     name: Option<LitStr>,
     compensate: Option<Path>,
     lookup: Option<Path>,
-    limit: Option<Expr>,
+    limits: Vec<Expr>,
     /// Calls of the methods of `Step`.
     calls: TokenStream,
     given: Vec<Ident>,
@@ -41,8 +41,12 @@ impl Options {
                 self.calls.extend(value().map(|it| quote!(.#key(#it)))?);
             }
             "limit" => {
-                let limit = self.limit.insert(value()?);
-                self.calls.extend(quote!(.limit(#limit)));
+                self.limits = match value()? {
+                    Expr::Array(names) => names.elems.into_iter().collect(),
+                    name => vec![name],
+                };
+                let limits = &self.limits;
+                self.calls.extend(quote!(#(.limit(#limits))*));
             }
             "varies" => self.calls.extend(value().map(|it| quote!(.#key(&#it)))?),
             _ => return Err(option.error(UNKNOWN_OPTION)),
@@ -136,7 +140,7 @@ pub(crate) fn declare(tokens: TokenStream, function: &ItemFn) -> Result<TokenStr
     let doc = format!("The step `{name}`, which runs [`{ident}`].");
     let Parameters { input: (_, input), states, .. } = parameters;
     let mut function = function.clone();
-    if let Some(limit) = &options.limit {
+    for limit in options.limits.iter().rev() {
         function.block.stmts.insert(0, syn::parse_quote!(::rekindle_sdk::__private::check_limit(#name, #limit);));
     }
     Ok(quote! {

@@ -17,6 +17,16 @@ pub(crate) struct Flow {
 pub(crate) struct StepLimit {
     pub(crate) name: String,
     pub(crate) key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cost: Option<u32>,
+}
+
+/// One limit without a cost is written as an object, which older agents accept too.
+pub(crate) fn write_limits<S: serde::Serializer>(limits: &[StepLimit], to: S) -> Result<S::Ok, S::Error> {
+    match limits {
+        [only] if only.cost.is_none() => only.serialize(to),
+        _ => limits.serialize(to),
+    }
 }
 
 /// What the agent compares to find the record of a request.

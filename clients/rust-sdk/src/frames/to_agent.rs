@@ -53,8 +53,8 @@ pub(crate) enum ToAgent {
         call: CallInfo,
         #[serde(skip_serializing_if = "Option::is_none")]
         preview: Option<String>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        limit: Option<StepLimit>,
+        #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "super::calls::write_limits")]
+        limit: Vec<StepLimit>,
     },
     Complete {
         request: u64,

@@ -276,7 +276,7 @@ impl Attempt {
                 Err(miss) => miss,
             },
         };
-        if matches!(miss, Miss::Timeout { .. }) && options.limit.is_some() {
+        if matches!(miss, Miss::Timeout { .. }) && !options.limits.is_empty() {
             self.threads.report_where(|request| *request == self.request);
         }
         Err(self.conclude(miss, lookup).await)

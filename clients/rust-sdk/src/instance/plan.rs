@@ -51,7 +51,7 @@ pub(crate) struct Options {
     pub(crate) input: Payload,
     /// Whether the role can decode what a mock returns, or what an operator supplies.
     pub(crate) check_result: Option<TypeCheck>,
-    pub(crate) limit: Option<StepLimit>,
+    pub(crate) limits: Vec<StepLimit>,
     pub(crate) nested_limits: NestedLimits,
     pub(crate) unknown: Option<Action>,
     pub(crate) undo: Option<Undo>,

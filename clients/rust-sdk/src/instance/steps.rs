@@ -465,7 +465,7 @@ impl Steps {
                 ledger: options.ledger.clone(),
             },
             preview: options.preview.clone().filter(|_| attempt == 1),
-            limit: options.limit.clone(),
+            limit: options.limits.clone(),
         };
         requests.port.write_with(frame, body.unwrap_or_default());
         match foreseen {

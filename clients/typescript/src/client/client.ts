@@ -4,7 +4,7 @@ import type { App, Given, Workflow } from "../app.js";
 import { type Duration, milliseconds } from "../durations.js";
 import { InputMismatch, InvalidRequest } from "../errors.js";
 import { traceHeaders } from "../tracing.js";
-import { checkPriority, checkSizes } from "../flow.js";
+import { type LimitOptions, checkPriority, checkSizes, isCount } from "../flow.js";
 import { type EraseOptions, type Erasure, erase } from "./erasures.js";
 import { Handle } from "./handle.js";
 import { sessionInfo, statusNumber, toPayload } from "./messages.js";
@@ -188,6 +188,25 @@ export class Client {
    */
   erase(options: EraseOptions): Promise<Erasure> {
     return erase(this.#router, options);
+  }
+
+  /**
+   * Overrides the values that `app.limit` declares, for one key or for all. Without values, it removes the override.
+   *
+   * It replaces the earlier override of that key. An omitted value comes from the override of all keys, or else from the declaration. The
+   * change applies to waiting steps at once, and grants no new burst. The override outlasts releases and erasures.
+   *
+   * @throws InvalidRequest if the app declares no such limit, the key is empty, or a value is invalid.
+   */
+  async setLimit(app: App | string, name: string, options: LimitOptions & { key?: string | number } = {}): Promise<void> {
+    const { key, rate, concurrent, burst, ...rest } = options;
+    const [misspelt] = Object.keys(rest);
+    if (misspelt !== undefined) throw new InvalidRequest(`\`setLimit\` has no option \`${misspelt}\``);
+    for (const [option, count] of Object.entries({ concurrent, burst })) {
+      if (count === undefined || isCount(count)) continue;
+      throw new InvalidRequest(`\`${option}\` must be an integer of at least 1, but is ${String(count)}`);
+    }
+    await this.#router.unary("SetLimit", { app: appName(app), name, key: key?.toString(), rate: rate?.toString(), concurrent, burst });
   }
 
   /** Closes the connections. Sessions continue. A client without pending calls does not keep the process alive. */

@@ -116,7 +116,7 @@ pub(crate) fn obstacle(options: &Options, is_readonly: bool) -> Option<&'static 
         Some("only an `idempotent` step may run twice at once")
     } else if options.undo.is_some() {
         Some("the slower attempt could take effect after the compensation; use `timeout` instead")
-    } else if options.limit.is_some() {
+    } else if !options.limits.is_empty() {
         Some("a second attempt would exceed its `limit`; use `timeout` instead")
     } else if has_timeout(options) {
         Some("its timeout already ends an attempt that hangs")

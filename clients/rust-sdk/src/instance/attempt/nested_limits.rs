@@ -23,7 +23,7 @@ pub(crate) enum NestedLimits {
 pub fn check_limit(step: &str, limit: &str) {
     let Ok(attempt) = CURRENT.try_get() else { return };
     let (outer, options) = (&attempt.plan.name, &attempt.plan.options);
-    let has_permit = outer == step || options.limit.as_ref().is_some_and(|own| own.name == limit);
+    let has_permit = outer == step || options.limits.iter().any(|own| own.name == limit);
     if has_permit || options.nested_limits == NestedLimits::Allow {
         return;
     }

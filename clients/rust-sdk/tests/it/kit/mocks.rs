@@ -168,6 +168,32 @@ async fn pay() -> Result<String> {
     Ok("paid".to_owned())
 }
 
+#[rekindle_sdk::step(limit = ["provider", "tokens"])]
+async fn ask() -> Result {
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_step_waits_for_all_its_limits_each_with_its_key_and_cost() -> Result {
+    let role = async |ctx: Context| {
+        let began = ctx.now();
+        let mut days = Vec::new();
+        for tenant in ["ada", "bob", "ada"] {
+            ctx.run(ASK, ()).permit(rekindle_sdk::Permit::new("tokens").key(tenant).cost(3)).await?;
+            days.push((ctx.now().duration_since(began)? + DAY / 2).as_secs() / DAY.as_secs());
+        }
+        assert!(
+            ctx.step("all", ask).limit("provider").await.is_err_and(|error| error.to_string().contains("`tokens`"))
+        );
+        Ok(days)
+    };
+    let limit = rekindle_sdk::Limit::default();
+    let app = App::without_protocol("app").limit("provider", limit.concurrent(1)).limit("tokens", limit.rate(1, DAY));
+    let test = Test::new(app.workflow("main", role), Workflow::<(), Vec<u64>>::new("app.main"), &());
+    assert_eq!(test.run().await?, [0, 0, 3]);
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_limited_step_is_refused_inside_a_step_without_its_limit() -> Result {
     let role = async |ctx: Context| {

@@ -10,7 +10,7 @@ import type { Child, ChildOptions, Context, DispatchOptions, Message, ParseOptio
 import type { LinkOptions, Members, MessagesOptions, ReceiveOptions, StepFunction, StepOptions, WaitOptions } from "../../context.js";
 import { type Duration, milliseconds } from "../../durations.js";
 import { PayloadError, Timeout, UsageError } from "../../errors.js";
-import { stepLimit } from "../../flow.js";
+import { namedPermits, stepLimit } from "../../flow.js";
 import { type Labels, startLabels } from "../../labels.js";
 import type { Parser } from "../../parser.js";
 import type { Restart } from "../../replication.js";
@@ -266,8 +266,8 @@ export class RoleContext extends RoleSignals implements Context {
       const policy = retry === undefined ? undefined : new RetryPolicy(retry);
       const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
       const heartbeatTimeoutMs = heartbeatTimeout === undefined ? undefined : milliseconds(heartbeatTimeout);
-      const limited = stepLimit(instance.app.limits, key, limit, limitKey);
       const values = (): unknown[] => boundCall(fn)?.values ?? (args === undefined ? [] : [args].flat());
+      const limited = stepLimit(instance.app.limits, key, namedPermits(key, limit, limitKey), values);
       const records = compensate !== undefined && instance.edition.rules.recordsArguments && values().length > 0;
       const recorded = records ? recordArguments(name, values(), compensate) : undefined;
       instance.setup.noteCall(`step \`${name}\``);

@@ -232,7 +232,7 @@ export type Request =
       timeout_ms: number | undefined;
       call: { digest: string | undefined; idempotent: boolean; compensable: boolean; signature?: Signature; place?: string; ahead?: true; foreseen?: true; post?: object } & LedgerCall;
       preview?: string;
-      limit?: { name: string; key: string };
+      limit?: { name: string; key: string } | readonly { name: string; key: string; cost?: number }[];
     }
   | { type: "sleep"; key: string; ms: number; at?: number; signature?: Signature };
 
