@@ -314,7 +314,7 @@ pub(crate) enum AppSession {
         #[command(flatten)]
         why: Why,
     },
-    /// Move an app session to the latest revision; a running one moves at the head of its next loop
+    /// Move an app session to the current version; a running one moves at the head of its next loop
     ///
     /// An agent first replays the session against the new code, without running a step. The upgrade is refused if the replay differs,
     /// or if the move needs an attached worker that is absent.
@@ -424,7 +424,7 @@ pub(crate) struct RewindPoint {
     /// The step's key, or its name for its last call. Default: the last step, if it failed
     #[arg(long, value_name = "KEY")]
     pub(crate) step: Option<String>,
-    /// Continue on the app's latest revision
+    /// Continue on the app's current version
     #[arg(long)]
     pub(crate) upgrade: bool,
     #[command(flatten)]

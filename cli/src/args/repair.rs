@@ -27,7 +27,7 @@ pub(crate) struct RepairArgs {
     /// With --result: renew the values of `ctx.uuid()` after the step, so the steps that pass them are compensated and run again
     #[arg(long, requires = "result")]
     pub(crate) new_uuids: bool,
-    /// Continue on the app's latest revision
+    /// Continue on the app's current version
     #[arg(long)]
     pub(crate) upgrade: bool,
     /// Accept without a pause that this effect stays although it is not repeated; `output` stands for outputs. Repeatable

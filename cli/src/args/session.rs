@@ -136,7 +136,7 @@ pub(crate) enum Session {
         /// A role whose replay differs keeps what it now does, and the roles that depend on it roll back
         #[arg(long)]
         rollback: bool,
-        /// Changed requests take their recorded outcomes. A stranded session first moves to the latest revision
+        /// Changed requests take their recorded outcomes. A stranded session first moves to the current version
         #[arg(long, conflicts_with = "rollback")]
         accept_changes: bool,
         /// You have undone this call, so an equal one runs again. Give its name, or its `ROLE:ID` from the pause

@@ -81,7 +81,7 @@ impl AppMetrics {
             step_names: Mutex::default(),
         };
         registry.register("sessions_unfinished", "Unfinished sessions, by app and status", metrics.unfinished.clone());
-        let help = "Sessions that have no workers and cannot move to the latest revision; reported by the leader";
+        let help = "Sessions that have no workers and cannot move to the current version; reported by the leader";
         registry.register("app_sessions_stranded", help, metrics.stranded.clone());
         let help = "Sessions that wait for a worker of a role, also in the queue; reported by the leader";
         registry.register("app_sessions_awaiting_worker", help, metrics.awaiting_worker.clone());
@@ -89,7 +89,7 @@ impl AppMetrics {
             "Stranded sessions that wait for a service to get the protocol of a revision; reported by the leader";
         registry.register("app_service_outdated", help, metrics.outdated_services.clone());
         let help =
-            "1 while an app lacks a worker for its latest revision or for a ready session; reported by the leader";
+            "1 while an app lacks a worker for its current version or for a ready session; reported by the leader";
         registry.register("app_workers_absent", help, metrics.workers_absent.clone());
         let help = "Time since the first failure of the step that an app has been retrying for longest";
         registry.register_with_unit("app_retry_age", help, Unit::Seconds, metrics.retry_age.clone());

@@ -165,7 +165,7 @@ impl Server<'_> {
             Err(error) => {
                 let (error, label) = (format!("{error:#}"), self.output.paint_error(Tone::Bad, "error:"));
                 let text = printable::lines(error.trim_end(), ERROR_CHARS);
-                say(&format!("{label} {text}\nthe previous revision stays in use until the next save"));
+                say(&format!("{label} {text}\nthe previous version stays in use until the next save"));
                 if !self.output.is_text() {
                     self.output.line(json!({"event": "failed", "error": error}))?;
                 }

@@ -186,7 +186,7 @@ async fn resume(client: &Client, id: &str) -> Result<()> {
     let request = |action| control_request(id, action, None);
     if client.get_app_session(id).await?.status() == v1::AppStatus::Paused {
         if let Err(error) = client.control_app_session(request(AppAction::Upgrade)).await {
-            say(&format!("it stays on its revision: {}", shown(&error.to_string())));
+            say(&format!("it stays on its version: {}", shown(&error.to_string())));
         }
         client.control_app_session(request(AppAction::Resume)).await?;
     }

@@ -326,7 +326,7 @@ fn confirm_upgrade(
     value["services"] = services.iter().map(verdicts::release_json).collect();
     let releases: String = services.iter().map(|service| verdicts::release_text(service) + "\n").collect();
     output
-        .value(&value, |_| format!("{releases}session {} is upgraded to the latest revision{when}{without}", shown(id)))
+        .value(&value, |_| format!("{releases}session {} is upgraded to the current version{when}{without}", shown(id)))
 }
 
 async fn control(client: &Client, request: v1::AppControlRequest, output: &Output) -> Result<()> {
@@ -337,7 +337,7 @@ async fn control(client: &Client, request: v1::AppControlRequest, output: &Outpu
         AppAction::Terminate => ("terminated", ""),
         AppAction::Pause => ("paused", ""),
         AppAction::Resume | AppAction::ResumeRepair => ("resumed", ""),
-        AppAction::Upgrade => ("upgraded", " to the latest revision"),
+        AppAction::Upgrade => ("upgraded", " to the current version"),
         AppAction::Resize => ("resized", " from the head of its next loop"),
         AppAction::Delete => ("deleted", ""),
         AppAction::Unspecified => ("unchanged", ""),

@@ -416,7 +416,7 @@ class AsyncHandle(_BaseHandle[Result]):
 
         With `rollback`, a role whose replay differs keeps what it now does, and its dependants roll back.
         With `accept_changes`, changed requests take their recorded outcomes, and a stranded session first moves to the
-        latest revision. `undone` has the calls that you have undone yourself, each by its name or as the pause shows it;
+        current version. `undone` has the calls that you have undone yourself, each by its name or as the pause shows it;
         an equal call then runs again. After the pause of a repair, `keep` and `ask_again` decide about the answers that
         have arrived since, and about the URLs of changed questions, as they do in `repair`. `confirm` names the effects
         that stay and may happen twice. After a pause for results that no code has taken, `keep` names the steps that are
@@ -501,7 +501,7 @@ class AsyncHandle(_BaseHandle[Result]):
         Args:
             role: Without `step`, it goes back to its checkpoint. Needed only if several roles have the step.
             step: A step's key, or its name for its last call. Default: the last step, if it failed.
-            upgrade: Continue on the latest revision. An agent first replays what remains against it, as for `upgrade`.
+            upgrade: Continue on the current version. An agent first replays what remains against it, as for `upgrade`.
             dry_run: Only return the plan.
             force: Skip that replay, and the trial of `result`.
             result: The value that `step` gets instead of running again. A worker first decodes it by the step's return type.
@@ -538,7 +538,7 @@ class AsyncHandle(_BaseHandle[Result]):
         return type(self)(self._router, id, self._annotation, reply.created)
 
     async def upgrade(self, *, force: bool = False) -> None:
-        """Moves the session to the latest revision. A running one moves at the head of its next loop.
+        """Moves the session to the current version. A running one moves at the head of its next loop.
 
         An agent first replays the session against the new code, unless `force` is set. If it cannot be replayed, the
         logger `rekindle` gets a warning with the reason.

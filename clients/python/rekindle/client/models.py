@@ -104,7 +104,7 @@ class SessionInfo:
     orphaned_step_count: int = 0
     """The length of `orphaned_steps`, which `list` reports too."""
     stranded: bool = False
-    """Its version has no workers, and it cannot move to the latest revision. `reason` has the cause."""
+    """Its version has no workers, and it cannot move to the current version. `reason` has the cause."""
     parent: str | None = None
     """The session that has started it as a child. `list` reports this and the next field too."""
     paused_descendant: str | None = None

@@ -247,7 +247,7 @@ export class Handle<Result = unknown> {
 
   /**
    * Continues a paused session. With `rollback`, a role whose replay differs keeps what it now does. With `acceptChanges`,
-   * changed requests take their recorded outcomes, and a stranded session first moves to the latest revision. `undone` has
+   * changed requests take their recorded outcomes, and a stranded session first moves to the current version. `undone` has
    * the calls that you have undone yourself, each by its name or as the pause shows it; an equal call then runs again.
    * After the pause of a repair, `keep` and `askAgain` decide about the answers that have arrived since, and about changed URLs.
    * `confirm` names the effects that stay and may happen twice.
@@ -307,7 +307,7 @@ export class Handle<Result = unknown> {
   }
 
   /**
-   * Moves the session to the latest revision: at once if it is not running, otherwise at the head of its next loop.
+   * Moves the session to the current version: at once if it is not running, otherwise at the head of its next loop.
    *
    * Unless `force` is set, an agent first replays the session against the new code, and a difference refuses the upgrade. If
    * the session cannot be replayed, the process emits an `UncheckedUpgradeWarning`.

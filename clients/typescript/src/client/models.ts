@@ -74,7 +74,7 @@ export interface SessionInfo {
   readonly parent?: string;
   /** The oldest of its descendants that has a pause of its own. */
   readonly pausedDescendant?: string;
-  /** Its version has no workers, and it cannot move to the latest revision. `reason` has the cause. */
+  /** Its version has no workers, and it cannot move to the current version. `reason` has the cause. */
   readonly stranded?: boolean;
   readonly input: unknown;
   readonly result: unknown;

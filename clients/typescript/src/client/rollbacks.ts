@@ -5,7 +5,7 @@ export interface RewindOptions {
   role?: string;
   /** A step's key, or its name for its last call. Default: the last step, if it failed. */
   step?: string;
-  /** Continue on the app's latest revision. */
+  /** Continue on the app's current version. */
   upgrade?: boolean;
 }
 

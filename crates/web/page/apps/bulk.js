@@ -14,7 +14,7 @@ const NAMED_FAILURES = 5;
 const ACTIONS = {
   Resume: "Their failed steps run again, and their discrepancies are accepted.",
   Pause: "They keep their state until they are resumed.",
-  Upgrade: "They move to the latest revision of their app.",
+  Upgrade: "They move to the current version of their app.",
   Cancel: "Their roles clean up, and compensations run.",
   Terminate: "They stop at once, without cleanup or compensations.",
 };

@@ -185,7 +185,7 @@ function actions({ id, status, reason, finished_ms, outdated, orphaned_step_coun
   const buttons = finished_ms !== null
     ? [action("Delete", `Delete ${id} with its result and outputs? Its id can then run again. Its child sessions and forks are not deleted.${warning}`)]
     : [
-        status === "paused" ? [action("Resume"), reason.startsWith("[WRONG_TYPE]") && discard, outdated && action("Upgrade", `Move ${id} to the latest revision of its app?`)] : action("Pause"),
+        status === "paused" ? [action("Resume"), reason.startsWith("[WRONG_TYPE]") && discard, outdated && action("Upgrade", `Move ${id} to the current version of its app?`)] : action("Pause"),
         action("Cancel", `Cancel ${id}? Its roles clean up, and compensations run.`),
         action("Terminate", `Stop ${id} at once, without cleanup or compensations?`),
       ];

@@ -183,7 +183,7 @@ pub(crate) fn reply(id: &SessionId, number: u64, finding: Finding) -> Result<v1:
             reason: INCOMPATIBLE,
             message: format!(
                 "session `{id}` cannot move to revision {number}: {reason}\n\
-                 hint: let it finish on its revision, or deploy code that repeats its past; --force upgrades it anyway"
+                 hint: let it finish on its version, or deploy code that repeats its past; --force upgrades it anyway"
             ),
         }),
     }
@@ -239,7 +239,7 @@ pub(crate) async fn replay(
             return unchecked("the cluster has no agent to replay it");
         }
         if !outages.allow(workflow, &session.binding, &services) {
-            return unchecked("the revision has no attached workers to replay it");
+            return unchecked("the version has no attached workers to replay it");
         }
         Placement::new(&state, hosts).despite(outages).choose(&session.id, workflow, &session.binding)
     };

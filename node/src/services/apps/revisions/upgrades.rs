@@ -115,7 +115,7 @@ fn misfit(id: &SessionId, number: u64, reason: &str, patch: Option<&str>, can_fo
         (None, Some(patch)) => (reason, format!("put the change under a patch: {patch}")),
         (None, None) => (
             reason,
-            "let it finish on its revision, or put the change under the `patch` that `--check` prints".to_owned(),
+            "let it finish on its version, or put the change under the `patch` that `--check` prints".to_owned(),
         ),
     };
     let force = if can_force { "; --force upgrades it anyway" } else { "" };

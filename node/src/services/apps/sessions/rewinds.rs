@@ -220,7 +220,7 @@ struct Trial<'a> {
     cluster: &'a ClusterService,
     revision: RevisionId,
     network: Shared<Network>,
-    /// The session moves to the revision, and to the current version of every service.
+    /// The session moves to the revision, and to the latest revision of every service.
     upgrades: bool,
 }
 
@@ -362,7 +362,7 @@ async fn continuation(
     let (revision, spec) = sizes::latest(cluster, &saved.name())?;
     let Some((network, renumbered)) = sizes::for_journals(cluster, &spec, &saved.network).await? else {
         return Err(RequestError::invalid(format!(
-            "the latest revision of app `{app}` has another protocol than session `{id}`, so it cannot replay its journals"
+            "the current version of app `{app}` has another protocol than session `{id}`, so it cannot replay its journals"
         )));
     };
     Ok(Continuation { revision, spec, network: Some(network), renumbered })

@@ -134,7 +134,7 @@ pub(crate) async fn restore<F: Future<Output = Result<AppReply, RequestError>>>(
     let (revision, spec) = sizes::latest(cluster, &saved.name())?;
     let Some((_, network)) = sizes::for_journals(cluster, &spec, &saved.network).await? else {
         return Err(RequestError::invalid(format!(
-            "the latest revision of app `{app}` has another protocol than the snapshot\nhint: deploy the protocol that the session had"
+            "the current version of app `{app}` has another protocol than the snapshot\nhint: deploy the protocol that the session had"
         )));
     };
     (saved.network, saved.provenance) = (network, None);

@@ -45,7 +45,7 @@ pub(crate) async fn prepare<F: Future<Output = Result<AppReply, RequestError>>>(
     }
     timeout(REPLAY_TIMEOUT, replay_stops(cluster, id)).await.unwrap_or_else(|_| {
         Err(RequestError::invalid(format!(
-            "session `{id}` has moved to the latest revision, but its replay has not stopped yet\n\
+            "session `{id}` has moved to the current version, but its replay has not stopped yet\n\
              hint: accept its changes again once it is paused"
         )))
     })

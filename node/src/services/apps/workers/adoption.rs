@@ -189,7 +189,7 @@ impl Attempt {
                 app = self.failure.app,
                 session = self.failure.id.0,
                 reason,
-                "a session has no workers, and cannot move to the latest revision"
+                "a session has no workers, and cannot move to the current version"
             );
         }
         let hub = cluster.replica.apps();

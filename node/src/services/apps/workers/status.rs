@@ -61,7 +61,7 @@ pub(super) fn absences(
     let mut reasons: Vec<_> = roles.filter(is_needed).filter_map(describe).collect();
     let stranded = hub.rollouts.stranded();
     let stranded = stranded.get(&session.generation).filter(|_| !reasons.is_empty());
-    reasons.extend(stranded.map(|it| format!("it cannot move to the latest revision: {}", it.reason)));
+    reasons.extend(stranded.map(|it| format!("it cannot move to the current version: {}", it.reason)));
     (reasons, stranded.is_some())
 }
 
