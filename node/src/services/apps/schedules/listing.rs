@@ -25,7 +25,7 @@ use crate::state::replica::Replica;
 
 const DEFAULT_PAGE: usize = 100;
 const MAX_PAGE: usize = 1_000;
-/// The rows that one page examines, while entries wait to be applied.
+/// The visible rows that one page examines.
 const MAX_SCANNED: usize = 10_000;
 
 /// The beginning of the ids of a schedule's sessions.
@@ -56,10 +56,9 @@ pub(crate) fn page(
     if access.hides_values {
         hiding::check_search(labels.keys())?;
     }
-    let now = replica.now();
-    let state = replica.state();
-    let apps = state.apps();
-    let (only_app, workflow) = split_name(apps, &request.app);
+    // A token may see few of many rows, and entries must not wait for that search.
+    let apps = replica.state().apps().clone();
+    let (only_app, workflow) = split_name(&apps, &request.app);
     // To a token, an app outside its scope does not exist.
     let is_in_scope = access.covers_app_session((only_app, workflow), &access.sessions)
         || (access.worker.is_none() && access.apps.starts_with(&format!("{only_app}.")));
@@ -81,17 +80,21 @@ pub(crate) fn page(
     // The token of a page names its first row, so that has to be a visible one.
     let visible = rows.filter_map(|(app, name)| apps.schedule(app, name)).filter(|found| is_visible(&access, *found));
     let limit = if request.limit == 0 { DEFAULT_PAGE } else { MAX_PAGE.min(request.limit as usize) };
-    let mut describer = Describer::new(&state, &access, now);
+    let mut matches = Vec::new();
     let mut reply = v1::ListSchedulesReply::default();
     for (scanned, found) in visible.enumerate() {
-        if scanned == MAX_SCANNED || reply.schedules.len() == limit {
+        if scanned == MAX_SCANNED || matches.len() == limit {
             reply.next_page_token = format!("{}:{}", found.app, found.schedule.name);
             break;
         }
         if (workflow.is_empty() || found.workflow == workflow) && found.row.has_labels(&labels) {
-            reply.schedules.push(describer.describe(found));
+            matches.push(found);
         }
     }
+    let now = replica.now();
+    let state = replica.state();
+    let mut describer = Describer::new(&state, &access, now);
+    reply.schedules = matches.into_iter().map(|found| describer.describe(found)).collect();
     Ok(reply)
 }
 
