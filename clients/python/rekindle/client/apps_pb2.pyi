@@ -981,7 +981,7 @@ class AppCallError(_message.Message):
     def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., details: _Optional[bytes] = ...) -> None: ...
 
 class AppSession(_message.Message):
-    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "resolved_steps", "workflow", "waiting_for", "wakes_ms", "held_by", "stranded", "retrying", "version", "outdated", "patches_off", "generation", "provenance", "cluster_labels", "parent", "has_children", "paused_descendant", "fair_key")
+    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "resolved_steps", "workflow", "waiting_for", "wakes_ms", "held_by", "stranded", "awaits_worker_since_ms", "retrying", "version", "outdated", "patches_off", "generation", "provenance", "cluster_labels", "parent", "has_children", "paused_descendant", "fair_key")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1015,6 +1015,7 @@ class AppSession(_message.Message):
     WAKES_MS_FIELD_NUMBER: _ClassVar[int]
     HELD_BY_FIELD_NUMBER: _ClassVar[int]
     STRANDED_FIELD_NUMBER: _ClassVar[int]
+    AWAITS_WORKER_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     RETRYING_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     OUTDATED_FIELD_NUMBER: _ClassVar[int]
@@ -1052,6 +1053,7 @@ class AppSession(_message.Message):
     wakes_ms: int
     held_by: _containers.RepeatedScalarFieldContainer[str]
     stranded: bool
+    awaits_worker_since_ms: int
     retrying: AppRetry
     version: str
     outdated: bool
@@ -1063,7 +1065,7 @@ class AppSession(_message.Message):
     has_children: bool
     paused_descendant: str
     fair_key: str
-    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., resolved_steps: _Optional[_Iterable[_Union[AppResolution, _Mapping]]] = ..., workflow: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., wakes_ms: _Optional[int] = ..., held_by: _Optional[_Iterable[str]] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[_Union[AppRetry, _Mapping]] = ..., version: _Optional[str] = ..., outdated: _Optional[bool] = ..., patches_off: _Optional[_Iterable[str]] = ..., generation: _Optional[int] = ..., provenance: _Optional[_Union[AppProvenance, _Mapping]] = ..., cluster_labels: _Optional[_Iterable[str]] = ..., parent: _Optional[str] = ..., has_children: _Optional[bool] = ..., paused_descendant: _Optional[str] = ..., fair_key: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., resolved_steps: _Optional[_Iterable[_Union[AppResolution, _Mapping]]] = ..., workflow: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., wakes_ms: _Optional[int] = ..., held_by: _Optional[_Iterable[str]] = ..., stranded: _Optional[bool] = ..., awaits_worker_since_ms: _Optional[int] = ..., retrying: _Optional[_Union[AppRetry, _Mapping]] = ..., version: _Optional[str] = ..., outdated: _Optional[bool] = ..., patches_off: _Optional[_Iterable[str]] = ..., generation: _Optional[int] = ..., provenance: _Optional[_Union[AppProvenance, _Mapping]] = ..., cluster_labels: _Optional[_Iterable[str]] = ..., parent: _Optional[str] = ..., has_children: _Optional[bool] = ..., paused_descendant: _Optional[str] = ..., fair_key: _Optional[str] = ...) -> None: ...
 
 class AppProvenance(_message.Message):
     __slots__ = ("ancestors", "is_fork", "schedule")
@@ -1504,7 +1506,7 @@ class AppRolePlace(_message.Message):
     def __init__(self, state: _Optional[int] = ..., roles: _Optional[_Iterable[str]] = ..., next: _Optional[_Iterable[str]] = ..., sends: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppListRequest(_message.Message):
-    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search", "stranded", "retrying", "until_ms", "orphaned", "ended_since_ms", "ended_until_ms", "runs_of", "descendants_of", "roots", "own_labels", "version")
+    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search", "stranded", "awaits_worker", "retrying", "until_ms", "orphaned", "ended_since_ms", "ended_until_ms", "runs_of", "descendants_of", "roots", "own_labels", "version")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1520,6 +1522,7 @@ class AppListRequest(_message.Message):
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     SEARCH_FIELD_NUMBER: _ClassVar[int]
     STRANDED_FIELD_NUMBER: _ClassVar[int]
+    AWAITS_WORKER_FIELD_NUMBER: _ClassVar[int]
     RETRYING_FIELD_NUMBER: _ClassVar[int]
     UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     ORPHANED_FIELD_NUMBER: _ClassVar[int]
@@ -1538,6 +1541,7 @@ class AppListRequest(_message.Message):
     page_token: str
     search: str
     stranded: bool
+    awaits_worker: bool
     retrying: bool
     until_ms: int
     orphaned: bool
@@ -1548,7 +1552,7 @@ class AppListRequest(_message.Message):
     roots: bool
     own_labels: bool
     version: str
-    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ..., stranded: _Optional[bool] = ..., retrying: _Optional[bool] = ..., until_ms: _Optional[int] = ..., orphaned: _Optional[bool] = ..., ended_since_ms: _Optional[int] = ..., ended_until_ms: _Optional[int] = ..., runs_of: _Optional[_Iterable[str]] = ..., descendants_of: _Optional[_Iterable[str]] = ..., roots: _Optional[bool] = ..., own_labels: _Optional[bool] = ..., version: _Optional[str] = ...) -> None: ...
+    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ..., stranded: _Optional[bool] = ..., awaits_worker: _Optional[bool] = ..., retrying: _Optional[bool] = ..., until_ms: _Optional[int] = ..., orphaned: _Optional[bool] = ..., ended_since_ms: _Optional[int] = ..., ended_until_ms: _Optional[int] = ..., runs_of: _Optional[_Iterable[str]] = ..., descendants_of: _Optional[_Iterable[str]] = ..., roots: _Optional[bool] = ..., own_labels: _Optional[bool] = ..., version: _Optional[str] = ...) -> None: ...
 
 class AppListReply(_message.Message):
     __slots__ = ("sessions", "next_page_token")

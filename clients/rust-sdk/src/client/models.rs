@@ -78,7 +78,7 @@ pub struct SessionInfo {
     pub questions: Vec<Question>,
     /// The effects that stay in the outside world, although the session's run does not account for them.
     pub orphaned_steps: Vec<AffectedStep>,
-    /// Its version has no workers, and it cannot move to the latest revision. `reason` has the cause.
+    /// Its version has no workers, and it cannot move to the current version. `reason` has the cause.
     pub stranded: bool,
 }
 
