@@ -118,6 +118,10 @@ def main() -> int:
     kinds = ["steps", "timers", "children", "signals"]
     fan_out.add_argument("--kinds", nargs="+", choices=kinds, default=kinds, help="what is gathered")
 
+    operations = add_check("operations", "a listing of a rare workflow, `status()` and a bulk cancellation, at two sizes")
+    operations.add_argument("--sessions", type=size, default=20_000, help="the larger number; the other is a tenth")
+    operations.add_argument("--steps", type=size, default=10_000, help="the longer journal; the other has a hundredth")
+
     races = add_check("races", "races between a deadline and a message, under kills")
     races.add_argument("--sessions", type=size, default=10_000, help="races")
 
