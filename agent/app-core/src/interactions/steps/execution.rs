@@ -180,25 +180,21 @@ impl StepLog {
         let awaits_claim = env.stop.is_none() && self.unclaimed(instance).is_some();
         let is_alone = instance.pending() == 1;
         // A claim needs no permit.
-        let may_claim = track.is_exposed
-            || calls.state.leftovers().next().is_some()
+        let may_claim = calls.state.leftovers().next().is_some()
             || calls.state.effects_of(track.role).is_some_and(|it| !it.supplied.is_empty());
         let mut requests = permits.begin_pass(track.role, &mut instance.steps, may_claim);
         while let Some(at) = instance
             .steps
             .next_tagged(StepTag::InReach, &mut cursor)
             .or_else(|| calls.dequeue(track.role, &mut instance.steps))
-            .or_else(|| requests.recall(&mut instance.steps))
+            .or_else(|| requests.recall(instance))
         {
-            if !may_claim
-                && !permits.is_ready(track.role, &instance.steps[at])
-                && requests.defer(&mut instance.steps, at)
-            {
+            if !may_claim && !permits.is_ready(track.role, &instance.steps[at]) && requests.defer(instance, at) {
                 continue;
             }
             let step = &instance.steps[at];
             // A wide fan-out is not scanned again for each place.
-            if !may_claim && instance.places.wanted > 0 && step.limited.is_none() {
+            if !may_claim && !track.is_exposed && instance.places.wanted > 0 && step.limited.is_none() {
                 instance.places.wanted = instance.steps.len() - instance.steps.tagged(StepTag::Granted).count();
                 return;
             }

@@ -90,10 +90,11 @@ impl Requests {
     }
 
     /// Moves a step to a backlog, if it lacks capacity or would overtake the steps there. Returns whether it did.
-    pub(crate) fn defer(&mut self, steps: &mut Listing<Step>, at: Place) -> bool {
-        let Some(group) = steps[at].limited.as_ref().filter(|it| !it.is_requested).map(|it| it.group) else {
-            return false;
-        };
+    pub(crate) fn defer(&mut self, Instance { steps, contests, .. }: &mut Instance, at: Place) -> bool {
+        let unrequested = steps[at].limited.as_ref().filter(|it| !it.is_requested);
+        // A request that waits for the ledger has to be heard again.
+        let deferrable = unrequested.filter(|_| !contests.contains_key(steps[at].attempt.step()));
+        let Some(group) = deferrable.map(|it| it.group) else { return false };
         let is_recalled = self.recalled.take() == Some(at);
         let follows = |backlog| !is_recalled && steps.find(StepTag::Backlogged(backlog)).is_some();
         let backlog = if self.is_full(group) || follows(Backlog::Group(group)) {
@@ -108,8 +109,9 @@ impl Requests {
     }
 
     /// Takes a step for which there is capacity from its backlog. Few groups can be full, so this skips only a few.
-    pub(crate) fn recall(&mut self, steps: &mut Listing<Step>) -> Option<Place> {
-        let mut first = (self.total < MAX_REQUESTS).then_some(Backlog::Group(0))?;
+    pub(crate) fn recall(&mut self, Instance { steps, contests, .. }: &mut Instance) -> Option<Place> {
+        // Steps that wait for the ledger are not counted, so the whole backlog would join them.
+        let mut first = (self.total < MAX_REQUESTS && contests.is_empty()).then_some(Backlog::Group(0))?;
         loop {
             let at = first_backlogged(steps, first)?;
             if let Some(Backlog::Group(group)) = steps[at].limited.as_ref().and_then(|it| it.backlog)

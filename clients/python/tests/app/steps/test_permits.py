@@ -61,6 +61,7 @@ def test_two_keys_of_one_limit_in_opposite_orders_survive_every_crash(solo):
     assert testing.run(app, crash="everywhere") == ["ab", "ba", "aa"]
 
 
+@pytest.mark.slow
 def test_a_fan_out_over_more_keys_than_a_role_may_queue_runs_each_step_once(solo):
     started = {}
 
@@ -76,6 +77,23 @@ def test_a_fan_out_over_more_keys_than_a_role_may_queue_runs_each_step_once(solo
     app.limit("tenant", concurrent=4)
     testing.run(app, replay=False)
     assert {key: sorted(numbers) for key, numbers in started.items()} == {key: list(range(34)) for key in range(9)}
+
+
+def test_a_nondeterministic_fan_out_completes_through_a_crash():
+    app = rekindle.App("wide")
+    app.limit("provider", concurrent=8)
+    calls = []
+
+    async def call(number):
+        calls.append(number)
+        return number
+
+    @app.workflow(deterministic=False)
+    async def wide(ctx):
+        return await asyncio.gather(*(ctx.step("call", call, number, idempotent=True, limit="provider") for number in range(60)))
+
+    assert testing.run(wide, replay=False) == sorted(calls) == list(range(60))
+    assert testing.run(wide, replay=False, crash=("wide", 10)) == list(range(60))
 
 
 def test_an_outer_step_must_name_every_limit_of_an_inner_one(solo):
