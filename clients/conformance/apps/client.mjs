@@ -106,6 +106,8 @@ async function control() {
   await reaches(delayed, "delayed");
   await delayed.terminate();
   await assert.rejects(delayed.result(), rekindle.SessionTerminated);
+  await assert.rejects(client.setLimit("scenarios-typescript", "absent", { key: 7, rate: "5/m", burst: 2 }), /declares no limit `absent`/);
+  await assert.rejects(client.setLimit("scenarios-typescript", "absent", { key: "", concurrent: 1 }), /is empty/);
   const failed = (await start("saga", "fail")).handle;
   await assert.rejects(failed.result(), rekindle.SessionFailed);
   while (!(await all(failed.logs())).some(({ text }) => text.includes("out of stock"))) await setTimeout(10);

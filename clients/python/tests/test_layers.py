@@ -14,7 +14,7 @@ MAX_CYCLE_FILES = 5
 
 # From the bottom up. A module belongs to its longest prefix, and to the application's API if it has none.
 LAYERS = {
-    "codecs": "codecs connections durations editions errors hooks interactive masking retry roles source_files tracebacks tracing worker.undo "
+    "codecs": "codecs connections durations editions errors hooks interactive masking permits retry roles source_files tracebacks tracing worker.undo "
     "client.models client.rollbacks client.apps_pb2",
     "transport": "worker.transport",
     "replay": "worker.replay worker.released.lines",

@@ -73,6 +73,9 @@ async fn rejections(client: Client) -> Result {
     assert_eq!(kind(client.start("absent", &()).await), Some(ErrorKind::UnknownApp));
     assert_eq!(kind(client.session("absent").result::<()>().await), Some(ErrorKind::UnknownSession));
     assert_eq!(kind(client.start(APP, &f64::NAN).await), Some(ErrorKind::Payload));
+    let values = rekindle_sdk::Limit::default().rate(5, Duration::from_secs(60)).burst(2);
+    let undeclared = client.set_limit(APP, "absent", Some("ada"), values).await.expect_err("it is refused");
+    assert!(undeclared.to_string().contains("declares no limit `absent`"), "{undeclared}");
     let undecodable = client.start(APP, &json!({"scenario": 7})).await?.result::<()>().await.expect_err("it fails");
     assert_eq!(undecodable.code(), "FAILED");
     assert!(undecodable.to_string().contains("scenario: invalid type: integer `7`"), "{undecodable}");

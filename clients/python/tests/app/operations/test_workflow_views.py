@@ -81,6 +81,20 @@ def test_a_token_sees_only_the_descendants_that_it_covers(dev, helpdesk, tmp_pat
         assert {it["payload"] for it in events[:-1] if not it["retracted"]} == expected
 
 
+def test_only_an_operator_of_the_app_sets_its_limits(dev):
+    def post(token, **body):
+        headers = {"Authorization": f"Bearer {dev.token(token)}"}
+        return httpx.post(f"{dev.web}/api/v1/apps/counter/limits/provider", json=body, headers=headers, trust_env=False, timeout=TIMEOUT).status_code
+
+    assert [post(token, key="a/b", concurrent=2) for token in ("read", "own", "operate")] == [403, 403, 204]
+    assert [post("operate", rate="often"), post("operate", concurent=2)] == [400, 400]
+    expected = {"name": "provider", "key": "a/b", "concurrent": 2, "rate": None, "period_ms": None, "burst": None}
+    assert call(dev, "read", "/apps/counter/limits").json() == {"overrides": [expected]}
+    assert call(dev, "own", "/apps/counter/limits").status_code == 403
+    assert post("operate", key="a/b") == 204
+    assert call(dev, "read", "/apps/counter/limits").json() == {"overrides": []}
+
+
 def test_a_list_ends_before_a_time(dev):
     dev.admin.start("counter.report", id="ranged").result(TIMEOUT)
     started_ms = call(dev, "read", "/sessions/ranged").json()["started_ms"]
@@ -249,8 +263,12 @@ def test_paused_sessions_show_their_traceback_and_resume_together(dev, page, tmp
 
 @pytest.mark.slow
 def test_limits_are_shown_and_a_schedule_is_controlled(dev, page):
+    dev.admin.set_limit("counter", "provider", key=MARKUP, concurrent=2)
     page.click("Apps")
     page.reads("5 at once, 10 per 1.0 s")
+    page.reads(f"provider for {MARKUP}")
+    page.reads("2 at once, 10 per 1.0 s")
+    dev.admin.set_limit("counter", "provider", key=MARKUP)
     page.click("Pause")
     page.reads("Paused leap.")
     page.click("Trigger", "Trigger the schedule")

@@ -10,8 +10,9 @@ use rekindle_statemachine::apps::flow::permits::{Demand, Limit, LimitOverride, P
 use rekindle_statemachine::apps::journal::{Record, Release};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::features::Feature;
+use rekindle_testkit::seeds;
 
-use super::cluster::{Cluster, Random, seeds, spec, start};
+use super::cluster::{Cluster, Random, spec, start};
 
 fn at_once(concurrent: u32) -> Limit {
     Limit { rate: None, concurrent: Some(concurrent) }
@@ -187,6 +188,7 @@ struct Attempt {
 /// Drives sessions through requests, faults and changes of values, and compares them with a token bucket that counts the true starts.
 struct Simulation {
     cluster: Cluster,
+    seed: u64,
     random: Random,
     declared: BTreeMap<&'static str, Limit>,
     overrides: BTreeMap<BucketKey, Limit>,
@@ -207,6 +209,7 @@ impl Simulation {
         }
         Simulation {
             cluster,
+            seed,
             random: Random(seed),
             declared: declared.into_iter().collect(),
             overrides: BTreeMap::new(),
@@ -283,7 +286,9 @@ impl Simulation {
             // A replay repeats its request.
             Some((None, _, demands)) => self.cluster.demand(id, &demands),
             Some((Some((_, changes)), false, demands)) => {
-                demands.iter().for_each(|it| self.spend(it, changes < self.changes));
+                for demand in &demands {
+                    self.spend(demand, changes < self.changes);
+                }
                 self.attempts.entry(id.to_owned()).and_modify(|attempt| attempt.is_running = true);
                 self.starts += 1;
             }
@@ -303,7 +308,11 @@ impl Simulation {
         let Some(capacity) = self.capacity(&bucket) else { return };
         let tokens = self.tokens.entry(bucket).or_insert(capacity);
         let cost = i64::from(*cost) * 1_000;
-        assert!(precedes_change || *tokens >= cost.min(capacity), "the rate of {name}/{key} is exceeded");
+        assert!(
+            precedes_change || *tokens >= cost.min(capacity),
+            "seed {}: the rate of {name}/{key} is exceeded",
+            self.seed
+        );
         *tokens -= cost;
     }
 
@@ -317,7 +326,11 @@ impl Simulation {
                 let granted = self.attempts.values().filter(|it| it.grant.is_some()).flat_map(|it| &it.demands);
                 let count = granted.filter(|it| it.name == *name && it.key == *key).count();
                 let allowed = self.limit(&(name.clone(), key.clone())).concurrent.unwrap_or(u32::MAX);
-                assert!(u32::try_from(count).is_ok_and(|count| count <= allowed), "{count} attempts have {name}/{key}");
+                assert!(
+                    u32::try_from(count).is_ok_and(|count| count <= allowed),
+                    "seed {}: {count} attempts have {name}/{key}",
+                    self.seed
+                );
             }
         }
     }
@@ -367,21 +380,20 @@ impl Simulation {
                 return;
             }
         }
-        panic!("the attempts of {:?} still wait", self.attempts.keys());
+        panic!("seed {}: the attempts of {:?} still wait", self.seed, self.attempts.keys());
     }
 }
 
 #[test]
 fn several_limits_are_never_exceeded_and_never_deadlock() {
-    for seed in seeds() {
-        println!("seed {seed}");
+    for seed in seeds(8, 100) {
         let mut simulation = Simulation::new(seed);
         for _ in 0..3 {
             (0..300).for_each(|_| simulation.step());
             simulation.drain();
         }
-        assert!(simulation.starts > 30, "only {} attempts have run", simulation.starts);
+        assert!(simulation.starts > 30, "seed {seed}: only {} attempts have run", simulation.starts);
         let usage = NAMES.map(|name| simulation.cluster.machine.app_index().permits("shop", name));
-        assert_eq!(usage, [(0, 0); 4]);
+        assert_eq!(usage, [(0, 0); 4], "seed {seed}");
     }
 }
