@@ -26,6 +26,7 @@ Decoder = Callable[[Any], Any]
 Strictness = bool | None
 """None is the most lenient, and also takes 3.0 for an `int`."""
 
+_JSON_SCALARS = (str, int, float, bool)
 _COLLECTIONS: dict[Any, Any] = {
     **{cls: cls for cls in (list, set, frozenset, collections.deque)},
     **dict.fromkeys((abc.Sequence, abc.MutableSequence, abc.Iterable, abc.Collection), list),
@@ -276,7 +277,13 @@ def _collection(build: Decoder, item_type: Any, strict: Strictness) -> Decoder:
     def decode(value: Any) -> Any:
         if type(value) is not list:
             raise _expected("a list", value)
-        items = [_at(index, item, element) for index, element in enumerate(value)]
+        items: list[Any] = []
+        try:
+            for element in value:
+                items.append(item(element))
+        except _Mismatch as mismatch:
+            mismatch.path = f"[{len(items)}]{mismatch.path}"
+            raise
         try:
             return items if build is list else build(items)
         except TypeError:
@@ -333,6 +340,7 @@ def _record(cls: Any, arguments: tuple[Any, ...], strict: Strictness) -> Decoder
     """Decodes a dataclass, a TypedDict or a named tuple."""
     positional: tuple[str, ...] = cls._fields if issubclass(cls, tuple) else ()
     computed: list[str] = []
+    scalars: dict[str, type] = {}
 
     # Resolved on first use, because a type may refer to itself.
     @cache
@@ -358,6 +366,7 @@ def _record(cls: Any, arguments: tuple[Any, ...], strict: Strictness) -> Decoder
                 name for name, hint in hints.items() if getattr(get_origin(hint), "_name", None) == "NotRequired"
             }
             required = sorted(cls.__required_keys__ - optional)
+        scalars.update((name, hint) for name, hint in hints.items() if hint in _JSON_SCALARS)
         bound = dict(zip(getattr(cls, "__parameters__", ()), arguments, strict=False))
         return {name: _decoder(_substitute(hint, bound), strict) for name, hint in hints.items()}, required
 
@@ -370,8 +379,13 @@ def _record(cls: Any, arguments: tuple[Any, ...], strict: Strictness) -> Decoder
         for name in required:
             if name not in value:
                 raise _Mismatch(f"the field `{name}` of {cls.__name__} is missing")
-        fields = {name: _at(name, decoders[name], item) for name, item in value.items() if name in decoders}
-        later = [(name, fields.pop(name)) for name in computed if name in fields]
+        fields = {}
+        for name, item in value.items():
+            if type(item) is scalars.get(name):
+                fields[name] = item
+            elif name in decoders:
+                fields[name] = _at(name, decoders[name], item)
+        later = [(name, fields.pop(name)) for name in computed if name in fields] if computed else ()
         try:
             record = cls(**fields)
         except Exception as error:

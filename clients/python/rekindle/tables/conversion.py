@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import reprlib
 import unicodedata
 from collections.abc import Callable, Iterator, Mapping
@@ -20,6 +21,15 @@ from .output import unescape
 T = TypeVar("T")
 
 _NUMBERS, _DATES = (int, float, Decimal), (date, datetime)
+_PLAIN_CELLS: dict[Any, tuple[str, Callable[[str], Any]]] = {
+    str: (r"[!-&(-~](?:[ -~]*[!-~])?", str),
+    int: (r"-?[0-9]{1,18}", int),
+    float: (r"-?[0-9]+(?:\.(?![0-9]{3}$)[0-9]+)?", float),
+    Decimal: (r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]{1,2})?", str),
+    bool: ("true|false", "true".__eq__),
+    date: (r"[1-9][0-9]{3}-(?:0[1-9]|1[0-2])-(?:0[1-9]|1[0-9]|2[0-8])", str),
+}
+"""By a column's first type: the cells that need no cleaning and have one reading, and a faster way to their value."""
 
 
 class Row(NamedTuple):
@@ -47,6 +57,7 @@ class Table:
         types = columns.value_types(annotation)
         fields = declared or [Column(name, types, True) for name in self._names]
         self._columns = locate(self.layout, self._names, fields, dict(options.columns))
+        self._shortcuts = [self._shortcut(column.types[0]) for _, column in self._columns]
         self._conventions: dict[object, set[str]] = {}
         self._assumes_point = False
         if not self.layout.count:
@@ -67,6 +78,12 @@ class Table:
                 row = Row(record.line, texts, str(self.layout.error(record.line, str(error))))
             yield row
 
+    def _shortcut(self, cls: Any) -> tuple[Callable[[str], object], Callable[[str], Any]]:
+        is_usual = (cls in _NUMBERS and self._options.decimal != ",") or (cls is date and not self._options.date_format)
+        has_shortcut = is_usual or cls in (str, int, bool)
+        pattern, convert = _PLAIN_CELLS[cls] if has_shortcut else ("(?!)", str)
+        return re.compile(pattern).fullmatch, convert
+
     def _check_empty(self) -> None:
         line, problem = self.layout.header.line, "the file has a header but no rows"
         if self._options.allow_empty is None:
@@ -77,14 +94,16 @@ class Table:
 
     def _values(self, record: Record) -> dict[str, Any]:
         width = len(self._names)
-        if len(record.cells) < width or any(map(str.strip, record.cells[width:])):
+        if len(record.cells) != width and (len(record.cells) < width or any(map(str.strip, record.cells[width:]))):
             raise ValueError(
                 f"the row has {len(record.cells)} values, but the header in line {self.layout.header.line} has {width}; "
                 "quote values that contain the delimiter, or pass `skip=` if that line is not the header"
             )
         values: dict[str, Any] = {}
-        for at, column in self._columns:
-            if text := self._text(record.cells[at]):
+        for (at, column), (is_plain, convert) in zip(self._columns, self._shortcuts):
+            if is_plain(cell := record.cells[at]):
+                values[column.name] = convert(cell)
+            elif cell and (text := self._text(cell)):
                 values[column.name] = self._value(text, column)
             elif type(None) in column.types:
                 values[column.name] = None
