@@ -34,11 +34,12 @@ from zlib import crc32
 
 from ...codecs import Body, exact
 from ...errors import PayloadError
+from ...masking import masked
 from ...roles import Reading
 from ..replay import decoding
 from ..replay.run import RoleRun
 from ..transport import Header
-from ..values import mutations
+from ..values import mutations, previews
 from ..values.residents import Residents, closure
 from . import snapshots, variables
 from .compensations import Compensation, declared_reading
@@ -273,9 +274,13 @@ class Readings:
         owner = "the step" if self._is_replayed else "the workflow or its app"
         live = 'or `compensate_with="live"` for its present value'
         verb = "may have" if self._is_copy and self._live is None else "has"
+        values = ""
+        if self._live is not None and self._run.resources.settings.get("record_arguments", True):
+            then, now = (masked(previews.value(variables.of(it).get(variable))) for it in (self._recorded, self._live))
+            values = f" (it was {then}, and is {now})" * (then != now)
         self._run.memos.put(_UNDECLARED, "", lasting=True)
         self._run.link.stop_replay(
-            f"the compensation of step `{self._recorded.name}` uses `{variable}`, which {verb} changed since that step: give "
+            f"the compensation of step `{self._recorded.name}` uses `{variable}`, which {verb} changed since that step{values}: give "
             f'{owner} `compensate_with="recorded"` for its value when the step ended, '
             f"{'because its live value could not be stored' if self._live is None else live}"
         )

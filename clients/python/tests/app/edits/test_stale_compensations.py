@@ -134,8 +134,14 @@ def test_another_changed_value_pauses(load: Load, body: str, variable: str) -> N
     assert module.undone == []
 
 
+def test_the_pause_names_both_values_without_credentials(load: Load) -> None:
+    module = load('await ctx.step("s", act, compensate=lambda: undo(total))\ntotal = "sk-0123456789abcdefgh"')
+    with pytest.raises(testing.Nondeterminism, match=r'uses `total`.*\(it was 100, and is "\*\*\*"\)'):
+        testing.run(module.job)
+
+
 def test_a_variable_that_a_restored_role_may_have_assigned_pauses(load: Load) -> None:
     module = load(RESTORED)
-    with pytest.raises(testing.Nondeterminism, match="uses `shipped`, which may have changed"):
+    with pytest.raises(testing.Nondeterminism, match="uses `shipped`, which may have changed since that step: "):
         testing.run(module.job)
     assert module.undone == []
