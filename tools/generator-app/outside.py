@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import os
 import re
 import time
@@ -99,5 +98,6 @@ def clock() -> str:
 
 
 def forever(*request: object) -> Iterator[tuple[object, ...]]:
-    """Hides a request in a value that cannot be encoded. It is no generator, because a step that advances one pauses its session."""
-    return itertools.repeat(request)
+    """Hides a request in a value that cannot be encoded."""
+    while True:
+        yield request

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from ..durations import Duration, seconds
 from ..errors import Aborted, UsageError
-from ..worker.steps import current_attempt, signatures
+from ..worker.steps import current_attempt, generators, signatures
 from ..worker.transport import real_time
 from ..worker.transport.introspection import Answer
 
@@ -40,6 +40,8 @@ class Base:
             if run.link.is_aborted:
                 raise Aborted
             raise asyncio.CancelledError(f"`ctx.{call}` is not possible because the role is stopping")
+        if self._steps.half_read:
+            generators.check(run, self._steps.half_read)
         return run
 
     def _start_timer(self, call: str, duration: Duration | datetime) -> tuple[Answer, str]:

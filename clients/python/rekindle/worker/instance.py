@@ -27,7 +27,7 @@ from .replay.observation import Observation, describe, log_failure
 from .replay.run import RoleRun
 from .replay.scope import current_run
 from .scope import current_instance
-from .steps import intents, nested_limits, timer_markers
+from .steps import generators, intents, nested_limits, timer_markers
 from .steps.ahead import Forecast
 from .steps.readings import Readings
 from .steps.step import Step, StepTable
@@ -328,6 +328,8 @@ class Instance:
         if isinstance(failure, ClassChanged):
             # An adapter has decoded a record of its own.
             decoding.stop(self.run, "a recorded value", failure)
+        if self.steps.half_read and not self.link.is_aborted:
+            generators.check(self.run, self.steps.half_read)
         if self.link.is_aborted:
             raise Aborted
         terminal: Exception | None = None if failure is None else terminal_error(failure)

@@ -23,7 +23,7 @@ from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
 from ..values import leaves, mutations, previews
 from ..values.fingerprint import fingerprint
-from . import hedging, holds, intents, readings, signatures, variables
+from . import generators, hedging, holds, intents, readings, signatures, variables
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
@@ -47,6 +47,8 @@ class StepTable:
         self.compensations: list[readings.Readings] = []
         self.repeated_changes: dict[int, int] = {}
         """See `mutations.repeat`."""
+        self.half_read: dict[int, generators.HalfRead] = {}
+        """By the generator's id."""
         self.has_new_outcome = False
         self.opaque_calls: dict[str, signatures.OpaqueCall] = {}
         self.session_deadline: float | None = None
@@ -114,8 +116,12 @@ class Step:
 
     # Few steps have them.
     _retry_watch: hedging.RetryWatch | None = None
+    _generators: tuple[tuple[Any, bool], ...] = ()
+    """From `mutations.half_read`. Its own retries may go on reading them."""
 
     def __init__(self, table: StepTable, call: Call, caller: FrameType | None = None) -> None:
+        if table.half_read:
+            generators.check(call.run, table.half_read, call.roots())
         self.call = call
         self.attempt: Attempt | None = None
         """Is set while the step is running."""
@@ -205,6 +211,10 @@ class Step:
             self._enter("ended")
         else:
             self._request_attempt()
+        if self._generators and self.has_ended:
+            self._table.half_read |= {id(it): generators.HalfRead(call, it, was_new) for it, was_new in reversed(self._generators)}
+            self._generators = ()
+            generators.check(call.run, self._table.half_read, [step.call.roots() for step in self._table.pending.values()])
 
     def note_abort(self) -> None:
         """The agent no longer waits for the current attempt."""
@@ -429,6 +439,7 @@ class Step:
         """Makes the step's changes to its objects again, or checks that a replay can. Returns whether the role may go on."""
         call, run = self.call, self.call.run
         try:
+            self._generators += tuple(mutations.half_read(call.roots(), changes, is_replayed))
             if is_replayed and not mutations.repeat(call.roots(), changes, is_shared, self._table.repeated_changes):
                 run.warn_of_replay(
                     f"change/{crc32(call.name.encode(errors='replace')):x}",

@@ -1,13 +1,14 @@
 """Lets the watch for changes see the objects of the standard library that a step advances: iterators, hashes, queues and events.
 
 A replay moves such an object to the same position. A hash has no such operation, nor has a generator that is not exhausted, so a
-change to one is a loss.
+change to one is a loss. That of a generator counts only once the role uses it again.
 """
 
 from __future__ import annotations
 
 import asyncio
 import gc
+import inspect
 import itertools
 import queue
 import sys
@@ -61,14 +62,21 @@ def _is_sized(cls: type) -> bool:
     return hasattr(cls, "__length_hint__") and cls is not itertools.repeat
 
 
-def _referents(iterator: Any) -> list[Any]:
-    """The variables of a generator belong to its frame up to Python 3.10."""
-    return gc.get_referents(iterator, getattr(iterator, "gi_frame", None))
+def variables(iterator: Any) -> list[Any]:
+    """The objects that it holds. Those of a generator belong to its frame up to Python 3.10, beside its module's variables."""
+    if (frame := getattr(iterator, "gi_frame", None)) is None:
+        return gc.get_referents(iterator)
+    return [it for it in gc.get_referents(iterator, frame) if it is not frame.f_globals and it is not frame.f_builtins]
+
+
+def is_new(iterator: Any) -> bool:
+    """Whether it is a generator that has not begun."""
+    return type(iterator) is GeneratorType and inspect.getgeneratorstate(iterator) == inspect.GEN_CREATED
 
 
 def _sources(iterator: Any) -> list[Any]:
     """The iterators from which it takes its items. `zip` and `chain` keep theirs in a tuple."""
-    members = (member for it in _referents(iterator) for member in (it if type(it) is tuple else (it,)))
+    members = (member for it in variables(iterator) for member in (it if type(it) is tuple else (it,)))
     return list({id(it): it for it in members if type(it) not in SCALARS and isinstance(it, Iterator)}.values())
 
 
@@ -81,15 +89,16 @@ def _is_exhausted(iterator: Any) -> bool:
     return not is_endless and is_cursor(iterator) and all(map(_is_exhausted, _sources(iterator)))
 
 
-def _state(iterator: Any) -> object:
-    variables = [repr(it) if type(it) in SCALARS else id(it) for it in _referents(iterator)]
+def state(iterator: Any, with_sources: bool = True) -> object:
+    """Differs once it has advanced."""
+    values = [repr(it) if type(it) in SCALARS else id(it) for it in variables(iterator)]
     line = getattr(getattr(iterator, "gi_frame", None), "f_lasti", None)
     own = repr(iterator) if type(iterator) is itertools.count else length_hint(iterator) if _is_sized(type(iterator)) else None
-    return own, line, variables, [_state(it) for it in _sources(iterator) if is_cursor(it)]
+    return own, line, values, with_sources and [state(it) for it in _sources(iterator) if is_cursor(it)]
 
 
 def _read_iterator(iterator: Any) -> list[Any]:
-    return [] if _is_exhausted(iterator) else [Position(_state(iterator)), *_sources(iterator)]
+    return [] if _is_exhausted(iterator) else [Position(state(iterator), is_new(iterator)), *_sources(iterator)]
 
 
 def _read_hash(hash: Any) -> list[Any]:

@@ -42,10 +42,11 @@ class Kind(NamedTuple):
 class Position:
     """Stands for a state that no replay can restore. Only its own process compares it."""
 
-    __slots__ = ("state",)
+    __slots__ = ("is_start", "state")
 
-    def __init__(self, state: object) -> None:
+    def __init__(self, state: object, is_start: bool = False) -> None:
         self.state = state
+        self.is_start = is_start
 
 
 def outline(items: list[Any]) -> int:

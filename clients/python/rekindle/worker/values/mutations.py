@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from functools import cached_property, reduce
 from itertools import chain, islice
 from operator import iadd, is_
-from types import FunctionType, ModuleType
+from types import FunctionType, GeneratorType, ModuleType
 from typing import Any, NamedTuple
 from zlib import compress, decompress
 
@@ -41,6 +41,9 @@ CONTENT_TYPE = "application/vnd.rekindle.changes"
 _MAX_PROCESS_OBJECTS = 5000
 _MAX_PROCESS_MEMBERS = 500
 _MAX_SMALL_ITEMS = 256
+_LONG_ITEMS = 32
+_HALF_READ = -1
+"""As `kept`: the object is a generator that the step has advanced. `before` is 1 if the step has started it."""
 _FIRST_ARGUMENT = 2
 """A step's function and its lookup precede the arguments."""
 _TRAILER = b"\n\0attributes "
@@ -60,6 +63,7 @@ class _Change(NamedTuple):
     path: Path
     before: int
     after: int
+    """If the step has only appended to a long list, it covers only the new items."""
     kept: int
     """So many leading items are unchanged, so a list that grows is not recorded again by each step."""
     items: list[Any] | None
@@ -134,12 +138,32 @@ class Watch:
                 if objects:
                     self._groups.append(group := _Group(kind, objects))
                     levels += (group.keys, group.items)
+        self._seen = seen
+        generators = (it for group in self._groups if type(group.objects[0]) is GeneratorType for it in group.objects)
+        hidden = tuple(chain.from_iterable(map(cursors.variables, generators)))
+        self._hidden: list[_Group] = Watch(hidden, dict.fromkeys(seen), role)._groups if hidden else []
+        """The objects to which only generators lead. The role may have them too."""
 
     def changes(self, is_shared: bool) -> list[_Change]:
         """See `_Comparison.changes`. Few steps change anything, so paths are built only if one has."""
-        if not any(group.has_changed() for group in self._groups):
+        if not (changed := [group for group in self._groups if group.has_changed()]):
             return []
-        return _Comparison(self._roots, self._process_state, self.contents(), self._role).changes(is_shared)
+        changes = None if is_shared else self._changes_outside_long_lists(changed)
+        if changes is None:
+            changes = _Comparison(self._roots, self._process_state, self.contents(), self._role).changes(is_shared)
+        if any(change.kept == _HALF_READ for change in changes) and any(group.has_changed() for group in self._hidden):
+            changes.append(loss("it has advanced a `generator` that changes other objects; pass a list"))
+        return changes
+
+    def _changes_outside_long_lists(self, changed: list[_Group]) -> list[_Change] | None:
+        """Builds no paths to the items of a long list, such as a chat's history. None if a change may need one."""
+        earlier = dict(chain.from_iterable(group.contents() for group in changed))
+        comparison = _Comparison(self._roots, self._process_state, earlier, self._role, skips_long_lists=True)
+        if not comparison.covers(earlier):
+            return None
+        changes = comparison.changes(False)
+        added = (id(item) for change in changes for item in change.items or () if type(item) not in SCALARS)
+        return changes if all(change.items is not None for change in changes) and self._seen.isdisjoint(added) else None
 
     def contents(self) -> dict[int, list[Any]]:
         """What each object had at the start, by its id."""
@@ -150,7 +174,7 @@ class _Comparison:
     """The paths that led to a step's objects at the start of an attempt."""
 
     def __init__(
-        self, roots: tuple[Any, ...], process_state: dict[int, Any], earlier: dict[int, list[Any]], role: object = None
+        self, roots: tuple[Any, ...], process_state: dict[int, Any], earlier: dict[int, list[Any]], role: object, skips_long_lists: bool = False
     ) -> None:
         """`earlier` has, by id, the contents that objects had then."""
         self._roots, self._process_state, self._earlier, self._role = roots, process_state, earlier, role
@@ -174,8 +198,12 @@ class _Comparison:
                 continue
             self._paths[id(value)] = path
             self._objects.append((value, kind, items))
-            if not SCALARS.issuperset(map(type, items)):
+            if not (skips_long_lists and type(value) is list and len(items) > _LONG_ITEMS) and not SCALARS.issuperset(map(type, items)):
                 pending += [(item, (*path, at)) for at, item in enumerate(items) if type(item) not in SCALARS]
+
+    def covers(self, ids: Iterable[int]) -> bool:
+        """Whether paths lead to all these objects, and none through a holder."""
+        return not self._holders and all(map(self._paths.__contains__, ids))
 
     def changes(self, is_shared: bool) -> list[_Change]:
         """With `is_shared`, other tasks of the role ran meanwhile, and may have made some of the changes."""
@@ -303,6 +331,10 @@ class _Comparison:
         if any(map(holders.is_client, owners)) or (kind is cursors.QUEUE and holders.reaches_resource([*before, *after])):
             return []
         if any(type(item) is kinds.Position for item in after):
+            # Nothing shows whether the step or a task has advanced a generator that had begun, or what it has read from a file.
+            if type(value) is GeneratorType and (before[0].is_start or not is_shared) and all(map(cursors.is_cursor, before[1:])):
+                change = self._change(value, kind, [], [], None, False)
+                return [change._replace(before=int(before[0].is_start), kept=_HALF_READ, is_of_cursor=True)]
             return [self._loss(f"it has advanced a `{name}`, whose state cannot be restored; pass a list or bytes")]
         has_put = kind is cursors.QUEUE and after[-1] > before[-1] and not self._operations.names.isdisjoint(("put", "put_nowait"))
         if is_shared and has_put and not owners:
@@ -322,7 +354,8 @@ class _Comparison:
             same = (at for at in range(kept | 1, min(len(before), len(after)), 2) if before[at] is after[at])
             moved |= {at - kept: (*path, at) for at in same}
         items = [None if at in moved else item for at, item in enumerate(added)]
-        digests = kinds.digest(before) if is_exact else kinds.outline(before), kinds.digest(after)
+        is_long_append = type(value) is list and _LONG_ITEMS < kept == len(before)
+        digests = kinds.digest(before) if is_exact else kinds.outline(before), kinds.digest(added if is_long_append else after)
         prefixes = dict.fromkeys(it[:end] for it in (path, *moved.values()) for end in range(1, len(it) + 1))
         names = tuple((it, str(self._owners[it[:-1]][1][it[-1] - 1])) for it in prefixes if it[:-1] in self._owners)
         attributes = tuple(map(str, before[::2])) if kind.is_object else None
@@ -492,6 +525,21 @@ def check(changes: list[_Change], is_shared: bool = False) -> None:
             raise Unrepeatable(change.items[0])
 
 
+def half_read(roots: tuple[Any, ...], changes: list[_Change], is_replayed: bool) -> Iterator[tuple[Any, bool]]:
+    """Yields each generator that a step has advanced, and whether it has started it. Precedes `repeat`.
+
+    Raises:
+        Unrepeatable: One is missing, or a replay finds that another task has started it.
+    """
+    for change in (change for change in changes if change.kept == _HALF_READ):
+        generator = None
+        with contextlib.suppress(LookupError):
+            generator = _Finder(roots, dict(change.names), True).find(change.path)
+        if type(generator) is not GeneratorType or (is_replayed and change.before and not cursors.is_new(generator)):
+            raise Unrepeatable("it has advanced a `generator`, whose state cannot be restored; pass a list or bytes")
+        yield generator, bool(change.before)
+
+
 def _is_needed(change: _Change) -> bool:
     """Releases up to 0.8 recorded that they had left something out of a holder, and editions 1 and 2 may skip all of it."""
     return change.holder is None or (change.is_whole and change.holder[-1] != -1)
@@ -507,7 +555,7 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
     Raises:
         Unrepeatable: An object is neither as the step found it nor as it left it, or a new item was not recorded.
     """
-    changes = [change for change in changes if change.path]
+    changes = [change for change in changes if change.path and change.kept != _HALF_READ]
     names = dict(name for change in changes for name in change.names)
     finder, writes = _Finder(roots, names, any(change.is_whole for change in changes)), []
     skipped: set[Path] = set()
@@ -531,12 +579,13 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
                 # Releases up to 0.8 digested it without tables.
                 whole = [kinds.digest([value])]
             items, new_fields = _split_new_fields(whole, change) if kind.is_object else (whole, [])
-            digest = kinds.digest(items)
             # An item may have been replaced by an equal one, and then changed.
             is_swap = not is_shared and change.items is not None and kinds.outline(items) == change.before
-            if (digest == change.after and not is_swap) or (is_shared and _may_be_undone(change, items) and not cursors.is_cursor(value)):
+            digest = None if is_swap else kinds.digest(items)
+            is_made = not is_swap and change.after in (digest, kinds.digest(items[change.kept :]) if change.kept > _LONG_ITEMS else None)
+            if is_made or (is_shared and _may_be_undone(change, items) and not cursors.is_cursor(value)):
                 continue
-            is_as_found = change.before in (digest, kinds.outline(items)) or kinds.outline(whole) == repeated.get(id(value))
+            is_as_found = is_swap or change.before in (digest, kinds.outline(items)) or kinds.outline(whole) == repeated.get(id(value))
             if kind.write is None or not is_as_found or (change.holder and change.items is None):
                 raise LookupError
             if change.items is None:

@@ -1,13 +1,14 @@
 """A change that a replay could not repeat pauses the first run. Any other is repeated."""
 
 import asyncio
+import collections
 import hashlib
 import io
 import itertools
 import json
 import queue
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 import httpx
@@ -294,13 +295,84 @@ def test_a_replay_advances_the_source_of_a_batch() -> None:
     ("make", "change"),
     [
         (hashlib.sha256, lambda it: it.update(b"row")),
-        (lambda: (0 for _ in range(3)), lambda it: next(it)),
+        (lambda: (line for line in io.StringIO("a\nb\n")), lambda it: next(it)),
         (lambda: enumerate("ab"), lambda it: next(it)),
     ],
 )
 def test_a_state_that_cannot_be_restored_pauses_the_first_run(make: Any, change: Any) -> None:
     with pytest.raises(testing.Nondeterminism, match="cannot be restored; pass a list or bytes"):
         run(lambda ctx: ctx.step("change", change, make()))
+
+
+def zeros() -> Iterator[int]:
+    return (0 for _ in range(9))
+
+
+def first(items: Iterator[int]) -> int:
+    return next(items)
+
+
+def test_a_step_may_leave_a_generator_half_read_that_nothing_uses_again() -> None:
+    attempts = itertools.count()
+
+    def flaky(items: Iterator[int]) -> int:
+        next(items)
+        return 1 // next(attempts)
+
+    async def body(ctx: Context) -> Any:
+        rows, begun = iter(range(9)), zeros()
+        next(begun)
+        kept = (row for row in rows)
+        taken = [await ctx.step("kept", first, kept), await ctx.step("begun", first, begun)]
+        taken += [await ctx.step("throwaway", first, (row for row in rows)), next(rows)]
+        taken += await asyncio.gather(*(ctx.step("each", first, zeros()) for _ in range(2)))
+        taken.append(await ctx.step("flaky", flaky, zeros(), retry=rekindle.Retry(attempts=2)))
+        await ctx.sleep("1h")
+        return [*taken, next(rows)]
+
+    assert run(body) == [0, 0, 1, 2, 0, 0, 1, 3]
+
+
+@pytest.mark.parametrize(
+    ("use", "reason"),
+    [
+        (lambda ctx, it: ctx.output(next(it)), "has read from it again"),
+        (lambda ctx, it: asyncio.sleep(0, next(it)), "has read from it again"),
+        (lambda ctx, it: asyncio.sleep(0, list(it)), "has read from it again"),
+        (lambda ctx, it: ctx.step("again", first, it), "passes it to another step"),
+        (lambda ctx, it: ctx.step("again", lambda: next(it), track_arguments=False), "passes it to another step"),
+        (lambda ctx, it: ctx.step("again", id, collections.UserDict(rows=itertools.islice(it, 1))), "passes it to another step"),
+    ],
+)
+def test_the_role_pauses_when_it_uses_a_half_read_generator_again(use: Any, reason: str) -> None:
+    async def body(ctx: Context) -> None:
+        items = zeros()
+        await ctx.step("peek", first, items)
+        await use(ctx, items)
+
+    with pytest.raises(testing.Nondeterminism, match=f"step `peek` has advanced a generator.*{reason}"):
+        run(body)
+
+
+def test_concurrent_steps_may_not_share_a_generator() -> None:
+    async def peek(items: Iterator[int]) -> int:
+        return next(items)
+
+    async def body(ctx: Context) -> None:
+        items = zeros()
+        await asyncio.gather(ctx.step("peek", peek, items), ctx.step("peek", peek, items))
+
+    with pytest.raises(testing.Nondeterminism, match="has advanced a .?generator"):
+        run(body)
+
+
+def test_a_half_read_generator_may_not_change_the_role_s_objects() -> None:
+    async def body(ctx: Context) -> None:
+        stack = [1, 2, 3]
+        await ctx.step("pop", first, (stack.pop() for _ in range(3)))
+
+    with pytest.raises(testing.Nondeterminism, match="changes other objects"):
+        run(body)
 
 
 def test_a_step_that_feeds_another_task_through_a_queue_pauses() -> None:

@@ -1,0 +1,183 @@
+"""A long list comes back from its table exactly as it does from the encoding of each item."""
+
+import dataclasses
+import enum
+import json
+import random
+import sys
+import threading
+from collections.abc import Callable
+from datetime import date
+from decimal import Decimal
+from importlib import import_module
+from typing import Any, Generic, TypeVar
+
+import pydantic
+import pytest
+
+import rekindle
+from rekindle import Context, codecs, testing
+from rekindle.codecs import envelope, exact
+from rekindle.worker.values import kinds, mutations
+
+T = TypeVar("T")
+ROWS = 40
+
+
+class Speaker(str, enum.Enum):
+    USER = "user"
+    MODEL = "model"
+
+
+@dataclasses.dataclass
+class Line:
+    sku: Any
+    quantity: Any = 1
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Point:
+    y: Any
+    x: Any = 0
+
+
+class Message(pydantic.BaseModel, extra="allow"):
+    content: Any
+    parts: Any = ()
+    _seen: int = 0
+
+
+class Page(pydantic.BaseModel, Generic[T]):
+    item: Any = None
+
+
+@dataclasses.dataclass
+class PricedLine:
+    sku: Any
+    quantity: Any = 1
+    cents: int = 5
+
+
+def annotated_line(value: Any) -> Line:
+    line = Line(value)
+    vars(line)["note"] = value
+    return line
+
+
+LEAVES = [None, True, 1, 1.0, -0.0, 1 << 70, float("inf"), "", "a\0", "user", *Speaker, b"x", Decimal("1.0"), date(2027, 1, 1)]
+SHAPES: list[Callable[[Any], Any]] = [
+    Line, Point, annotated_line, lambda it: Message(content=it), lambda it: Message.model_validate({"content": 0, "more": it}),
+    lambda it: Message.model_construct(parts=it), lambda it: Page[int](item=it), lambda it: [it], lambda it: (it, 1), lambda it: [],
+    lambda it: {"a": it, "b": 1}, lambda it: {"b": 1, "a": it}, lambda it: {"user": it}, lambda it: {Speaker.USER: it},
+    lambda it: {"$rk": it}, lambda it: {}, lambda it: {"x", "y"}, lambda it: {1}, lambda it: {True},
+]
+
+
+def column(chance: random.Random, depth: int) -> list[Any]:
+    if not depth:
+        return chance.choices(chance.sample(LEAVES, chance.choice([1, 1, 2])), k=2 * ROWS)
+    shapes = chance.sample(SHAPES, chance.choice([1, 1, 2]))
+    return [chance.choice(shapes)(it) for it in column(chance, depth - 1)]
+
+
+def through_table(value: Any) -> Any:
+    return exact.decode(*codecs.join(exact.encode(value, tables=True)))
+
+
+def test_random_lists_keep_their_types_their_order_and_their_unset_fields() -> None:
+    for seed in range(200):
+        chance = random.Random(seed)
+        items = column(chance, chance.randrange(4))
+        value = items if seed % 4 else {str(at): it for at, it in enumerate(items)}
+        decoded = through_table(value)
+        assert codecs.join(exact.encode(decoded)) == codecs.join(exact.encode(value)), seed
+        assert codecs.join(exact.encode(decoded, tables=True)) == codecs.join(exact.encode(value, tables=True)), seed
+
+
+def test_a_table_names_its_class_once_and_needs_no_new_kind() -> None:
+    body = codecs.join(exact.encode([[Line("a")] * ROWS, [Message(content=Speaker.USER)] * ROWS], tables=True))[1]
+    assert (body.count(b":Line"), body.count(b":Message"), body.count(b":Speaker")) == (1, 1, 1)
+    used: set[str] = set()
+    json.loads(envelope.split(body)[0], object_hook=lambda it: used.update(it.get(envelope.TAG, [])[:1]))
+    assert used == {"call", "name"}
+
+
+def test_decoded_items_share_nothing() -> None:
+    first, second, *_ = through_table([Message(content=[])] * ROWS)
+    first.content.append(1)
+    first.parts = 2
+    assert (second.content, second.model_fields_set) == ([], {"content"})
+
+
+@pytest.mark.parametrize("odd", ["é", "a\0b", "\ud800", Speaker.USER, None])
+def test_many_texts_come_back(odd: Any) -> None:
+    texts = through_table(([*["", "a"] * 2500, odd],))[0]
+    assert (len(texts), texts[:2], texts[-1], type(texts[-1])) == (5001, ["", "a"], odd, type(odd))
+
+
+def test_a_class_may_gain_a_field(monkeypatch: pytest.MonkeyPatch) -> None:
+    recorded = codecs.join(exact.encode([Line("a")] * ROWS, tables=True))
+    monkeypatch.setattr(sys.modules[__name__], "Line", PricedLine)
+    assert [vars(it) for it in exact.decode(*recorded)] == [{"sku": "a", "quantity": 1, "cents": 5}] * ROWS
+
+
+def test_a_cycle_and_a_lock_are_refused() -> None:
+    lines: list[Line] = []
+    lines += [Line(lines) for _ in range(300)]
+    with pytest.raises(rekindle.PayloadError, match="contains itself"):
+        exact.encode(lines, tables=True)
+    with pytest.raises(rekindle.PayloadError, match="lock"):
+        exact.encode([Line(threading.Lock())] * ROWS, tables=True)
+
+
+def frame() -> Any:
+    return import_module("pandas").DataFrame({"sku": [f"sku-{at}" for at in range(5000)]})
+
+
+def test_a_frame_that_an_earlier_release_has_digested_is_changed_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(exact, "_MIN_ROWS", 1 << 30)
+        first = frame()
+        watch = mutations.watch((frame, None, first), [], frame)
+        first.loc[7, "sku"] = "other"
+        changes = watch.changes(False)
+    assert changes[0].after == kinds.outline([kinds.digest([first])]) != kinds.outline(kinds.ENCODED.read(first))
+    mutations.repeat((frame, None, second := frame()), changes, False, {})
+    assert second.equals(first)
+
+
+def test_a_replay_repeats_the_changes_to_long_lists_and_a_frame() -> None:
+    def answer(history: list[Message]) -> None:
+        history.append(Message(content="new"))
+
+    def quote(history: list[Message]) -> None:
+        history.append(history[3])
+
+    def edit(history: list[Message], table: Any) -> None:
+        history[5].content = table.loc[7, "sku"] = "edited"
+        answer(history)
+
+    async def chat(ctx: Context) -> Any:
+        history, table = await ctx.step("load", lambda: [Message(content=at) for at in range(300)]), frame()
+        for step in (answer, answer, quote):
+            await ctx.step(step.__name__, step, history)
+        await ctx.step("edit", edit, history, table)
+        await ctx.sleep("1h")
+        return [[it.content for it in history[-5:]], history[-2] is history[3], history[5].content, table.loc[7, "sku"]]
+
+    assert testing.run(rekindle.App("tables").workflow(chat)) == [[299, "new", "new", 3, "new"], True, "edited", "edited"]
+
+
+def test_a_compensation_gets_a_long_list_as_it_was() -> None:
+    undone: list[Any] = []
+
+    async def order(ctx: Context) -> None:
+        lines = [Line(at) for at in range(ROWS)]
+        await ctx.step("book", len, lines, compensate=lambda count, booked: undone.append(booked))
+        lines.clear()
+        await ctx.sleep("1h")
+        raise rekindle.TerminalError("declined")
+
+    with pytest.raises(rekindle.SessionFailed):
+        testing.run(rekindle.App("tables").workflow(order))
+    assert undone == [[Line(at) for at in range(ROWS)]]
