@@ -32,6 +32,8 @@ export class Field {
   /** All its values are defaults. */
   isOptional = true;
   objects = 0;
+  /** The paths of its keys, for those that have digests of their own. */
+  readonly paths = new Map<string, string>();
   #text = "";
 
   get digest(): number {
@@ -59,8 +61,8 @@ export class Digests {
   }
 
   #field(path: string): Field {
-    const field = this.fields.get(path) ?? new Field();
-    this.fields.set(path, field);
+    let field = this.fields.get(path);
+    if (field === undefined) this.fields.set(path, (field = new Field()));
     return field;
   }
 
@@ -85,11 +87,13 @@ export class Digests {
   }
 
   #addObject(value: object, field: Field, path: string | undefined, isDefault: boolean): void {
-    if (types.isProxy(value) && !this.options.isData) return this.#omit(field);
+    if (!this.options.isData && types.isProxy(value)) return this.#omit(field);
     const { toJSON } = value as { toJSON?: unknown };
     if (Array.isArray(value)) {
       field.write(`${value.length}[`);
       for (const item of value) this.#add(item, field, path, isDefault);
+    } else if (toJSON === undefined && Object.getPrototypeOf(value) === Object.prototype) {
+      this.#addFields(value, field, path, isDefault);
     } else if (types.isMap(value) || types.isSet(value)) {
       field.write(`(${Array.from(value as Iterable<unknown>, (item) => this.#whole(item)).sort().join()})`);
     } else if (ArrayBuffer.isView(value)) {
@@ -108,8 +112,9 @@ export class Digests {
     parent.write("{");
     for (const key of Object.keys(value).sort()) {
       const item: unknown = Reflect.get(value, key);
-      const inner = path === undefined ? undefined : this.#pathOf(path, key);
+      const inner = path === undefined ? undefined : (parent.paths.get(key) ?? this.#pathOf(path, key));
       if (inner !== undefined) {
+        parent.paths.set(key, inner);
         const field = this.#field(inner);
         if (item === undefined) continue;
         field.write(`${number}:`);

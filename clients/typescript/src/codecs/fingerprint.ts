@@ -2,10 +2,13 @@
 
 import { createHash } from "node:crypto";
 
-import { typeName } from "./envelope.js";
+import { JSON_TYPE, typeName } from "./envelope.js";
 import * as exact from "./exact.js";
 
 const MAX_DEPTH = 200;
+const BUFFER_CHARACTERS = 16 << 10;
+/** The keys of a list's objects repeat. */
+const REMEMBERED_TEXTS = 64;
 const CALLBACK_PATH = /(?:\/|%2F)callbacks(?:\/|%2F)[^/\s]{1,2048}?(?:\/|%2F)([0-9a-f]{32})/g;
 
 /** The SDK's own objects, such as `ctx`, with the text that stands for each. */
@@ -24,18 +27,36 @@ export function fingerprint(root: unknown, ownTokens: ReadonlySet<string>): Fing
   const hash = createHash("sha256");
   const tokens = new Set<string>();
   const ancestors = new Set<object>();
+  const literals = new Map<unknown, string>();
   let isOpaque = false;
+  /** Each update of the hash costs more than its text. */
+  let unhashed = "";
 
+  /** The same bytes as in `addLeaf`, for a value that is its own JSON and has no token. */
+  const literal = (value: unknown): string | undefined => {
+    const isJson = typeof value === "string" || typeof value === "boolean" || value === null || (Number.isFinite(value) && !Object.is(value, -0));
+    const json = isJson ? JSON.stringify(value) : undefined;
+    if (json === undefined || json.includes("callbacks")) return undefined;
+    for (const token of ownTokens) if (json.includes(token)) return undefined;
+    return `${JSON_TYPE} ${Buffer.byteLength(json)}:${json}`;
+  };
   const addLeaf = (value: unknown): void => {
+    const text = literals.get(value) ?? literal(value);
+    if (text !== undefined && unhashed.length < BUFFER_CHARACTERS) {
+      if (literals.size < REMEMBERED_TEXTS && typeof value === "string") literals.set(value, text);
+      unhashed += text;
+      return;
+    }
     const { contentType, body } = exact.encode(value);
-    hash.update(`${contentType} ${body.length}:`).update(body);
+    hash.update(`${unhashed}${contentType} ${body.length}:`).update(body);
+    unhashed = "";
     for (const token of ownTokens) if (body.includes(token)) tokens.add(token);
     if (!body.includes("callbacks")) return;
     for (const [, token = ""] of body.toString("latin1").matchAll(CALLBACK_PATH)) tokens.add(token);
   };
   const omit = (value: unknown): void => {
     isOpaque = true;
-    hash.update(`<${typeName(value)}>`);
+    unhashed += `<${typeName(value)}>`;
   };
   const add = (value: unknown): void => {
     try {
@@ -44,7 +65,7 @@ export function fingerprint(root: unknown, ownTokens: ReadonlySet<string>): Fing
       if (ancestors.has(value) || ancestors.size >= MAX_DEPTH) return omit(value);
       const parts = partsOf(value);
       if (parts === undefined) return addLeaf(value);
-      hash.update(`${typeName(value)} ${parts.length}:`);
+      unhashed += `${typeName(value)} ${parts.length}:`;
       ancestors.add(value);
       for (const part of parts) add(part);
       ancestors.delete(value);
@@ -54,16 +75,17 @@ export function fingerprint(root: unknown, ownTokens: ReadonlySet<string>): Fing
   };
 
   add(root);
-  return { digest: hash.digest("hex").slice(0, 24), isOpaque, tokens };
+  return { digest: hash.update(unhashed).digest("hex").slice(0, 24), isOpaque, tokens };
 }
 
 function partsOf(value: object): unknown[] | undefined {
   switch (Object.getPrototypeOf(value)) {
     case Object.prototype:
-    case null:
-      return Object.entries(value)
-        .sort(([one], [other]) => (one < other ? -1 : 1))
-        .flat();
+    case null: {
+      const parts: unknown[] = [];
+      for (const key of Object.keys(value).sort()) parts.push(key, Reflect.get(value, key));
+      return parts;
+    }
     case Array.prototype:
     case Map.prototype:
     case Set.prototype:
