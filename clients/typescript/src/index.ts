@@ -12,6 +12,7 @@ export { Handle } from "./client/handle.js";
 export type { FollowOptions, OutputOptions, ResultOptions, SendOptions, StreamOptions } from "./client/handle.js";
 export type { LogLine, OrphanedStep, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent } from "./client/models.js";
 export { NdArray } from "./codecs/arrays.js";
+export { connectionState } from "./connections.js";
 export * from "./context.js";
 export type { Duration } from "./durations.js";
 export * from "./errors.js";

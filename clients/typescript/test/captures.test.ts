@@ -5,6 +5,7 @@ import { EventEmitter } from "node:events";
 
 import { encode } from "../src/codecs/plain.js";
 import { operandsOf } from "../src/source/text.js";
+import { connectionState } from "../src/connections.js";
 import { type RoleFunction, step } from "../src/index.js";
 import type { Signature } from "../src/worker/transport/frames.js";
 import { Agent, type Frame, type StartFields, appOf, memosOf, only, resultOf } from "./agent.js";
@@ -54,7 +55,7 @@ test("a change stops the role, however often the function has run without one", 
   };
   for (let run = 0; run < 10; run += 1) assert.equal(resultOf(await afterStep(role(0))), 1000);
   const frames = await afterStep(role(300));
-  assert.match(only(frames, "failed").error, /changed the role's variable `cart`.*--accept-changes/);
+  assert.match(only(frames, "failed").error, /changed the role's variable `cart` \(`total` was 1000, and is 700\).*--accept-changes/);
   assert.equal(resultOf(await afterStep(role(300), { ledger: { matching: { memos: memosOf(frames) } } })), 700);
 });
 
@@ -116,17 +117,18 @@ test("a change to an instance of the app's class stops the role, also in a priva
 });
 
 test("a step tells the agent the digests of the neighbours of a captured counter", async () => {
-  const called = async (attempt: number): Promise<(Frame & { type: "step" })["call"]> => {
+  const called = async (attempt: number, args?: number[]): Promise<(Frame & { type: "step" })["call"]> => {
     const agent = new Agent(
       appOf((ctx) => {
         const counter = attempt;
-        return ctx.step("charge", () => counter);
+        return ctx.step("charge", () => counter, { args });
       }),
     );
     return only(await agent.start(MATCHING), "step").call;
   };
   assert.equal((await called(2))?.adjacent?.[0], (await called(1))?.signature?.arguments[0]?.[1] ?? "no digest");
   assert.equal((await called(1000))?.adjacent, undefined);
+  assert.equal((await called(2, [2]))?.adjacent, undefined);
 });
 
 test("the clients of libraries and the variables of the process may change", async () => {
@@ -137,6 +139,86 @@ test("the clients of libraries and the variables of the process may change", asy
     return ctx.step("call", () => client.call() + (lazy ??= new Client()).call() + effects.push("a") + log.push("b"));
   });
   assert.equal(resultOf(frames), 5);
+});
+
+test("a step may change the fields that a client declares, and the pause for another field masks credentials", async () => {
+  class Api {
+    key = "";
+    #isLoggedIn = false;
+
+    logIn(key: string): boolean {
+      this.key = key;
+      return this.#isLoggedIn || (this.#isLoggedIn = true);
+    }
+  }
+  connectionState(Api, "#isLoggedIn");
+  const logIn = (key: string): Promise<Frame[]> =>
+    afterStep((ctx) => {
+      const api = new (class extends Api {})();
+      return ctx.step("log in", () => api.logIn(key));
+    });
+  assert.equal(resultOf(await logIn("")), true);
+  assert.match(only(await logIn("sk-0123456789abcdefgh"), "failed").error, /`key` was '', and is '\*\*\*'/);
+});
+
+/** The frames after the first step, in the first run and in a replay. */
+async function inBothRuns(role: RoleFunction): Promise<Frame[][]> {
+  const [first, replay] = [new Agent(appOf(role)), new Agent(appOf(role))];
+  await first.start(MATCHING);
+  const { outcome, payload } = only(await first.send({ type: "run", request: 1 }), "complete");
+  const result = { type: "result", request: 1, outcome, order: 1, now: 0, payload } as const;
+  const frames = await first.send(result);
+  await replay.start(MATCHING);
+  return [frames, await replay.send(result)];
+}
+
+function* take<T>(items: Iterator<T>, count: number): Generator<T> {
+  for (let at = 0; at < count; at++) yield items.next().value as T;
+}
+
+const peek = step("peek", (items: Iterator<number>): unknown => items.next().value);
+const sum = step("sum", (items: Iterable<number>) => [...items].reduce((total, item) => total + item));
+const choke = step("choke", (items: Iterator<number>) => Promise.reject(new RangeError(String(items.next().value))));
+
+test("a replay advances an iterator as far as its step did", async () => {
+  const uses: [(rows: IterableIterator<number>) => Promise<unknown>, number[]][] = [
+    [(rows) => peek(rows), [2, 3]],
+    [(rows) => sum(rows), []],
+    [(rows) => sum(take(rows, 2)), [3]],
+    [(rows) => peek(take(rows, 2)), [2, 3]],
+    [(rows) => choke(rows).catch((error: unknown) => assert.ok(error instanceof RangeError)), [2, 3]],
+  ];
+  for (const [use, rest] of uses) {
+    for (const collection of [[1, 2, 3], new Set([1, 2, 3])]) {
+      const runs = await inBothRuns(async (_ctx) => {
+        const rows = collection.values();
+        await use(rows);
+        return [...rows];
+      });
+      assert.deepEqual(runs.map(resultOf), [rest, rest]);
+    }
+  }
+  const drained = await inBothRuns(async (ctx) => {
+    const state = { rows: take([1, 2].values(), 2) };
+    return [await ctx.step("drain", () => [...state.rows]), [...state.rows]];
+  });
+  assert.deepEqual(drained.map(resultOf), Array(2).fill([[1, 2], []]));
+});
+
+test("a generator that a step has left half read stops the role that uses it again", async () => {
+  for (const use of [(rows: Generator<number>) => [...rows], peek]) {
+    const runs = await inBothRuns(async () => {
+      const rows = take([1, 2, 3].values(), 3);
+      await peek(rows);
+      return use(rows);
+    });
+    for (const frames of runs) assert.match(only(frames, "failed").error, /step `peek` .* advanced a generator that the role uses again/);
+  }
+  const inLoop = await afterStep(async () => {
+    const rows = take([1, 2, 3].values(), 3);
+    for (const _ of rows) await peek(rows);
+  });
+  assert.match(only(inLoop, "failed").error, /changed the role's variable `items`/);
 });
 
 test("a closure signs the data that it captures", async () => {

@@ -22,6 +22,7 @@ import type { Grant } from "../transport/grant.js";
 import type { Place } from "../transport/places.js";
 import type { Activity, Running } from "./activity.js";
 import { decodeArguments, withArguments } from "./arguments.js";
+import type { Change } from "./captures.js";
 import { CHANGED, type Compensations } from "./compensations.js";
 import { attempts } from "./declarations.js";
 import type { Effect, Environment } from "./environment.js";
@@ -74,7 +75,9 @@ export class RunningAttempt implements Running {
   #observation: Observation | undefined;
   /** Lets the instance end, which waits for the compensation of a late success. */
   #release: (() => void) | undefined;
-  #changedVariable: (() => string | undefined) | undefined;
+  #findChange: ((hasFailed: boolean) => Change | undefined) | undefined;
+  /** Is set once the outcome is reported. */
+  change: Change | undefined;
   #pulse: Pulse | undefined;
   #clearSilence: (() => void) | undefined;
 
@@ -239,8 +242,8 @@ export class RunningAttempt implements Running {
       this.grant?.noteRepeat();
     }
     const { turns } = instance.gate;
-    const changed = plan.captures?.watch();
-    this.#changedVariable = () => changed?.(instance.gate.turns !== turns);
+    const changed = plan.captures?.watch(() => scope.getStore()?.attempt);
+    this.#findChange = (hasFailed) => changed?.(instance.gate.turns !== turns, hasFailed);
     return await this.#call(plan.run, plan.effect);
   }
 
@@ -472,8 +475,8 @@ export class RunningAttempt implements Running {
   #complete(failure: Miss | undefined, { contentType, body }: Payload, error: string | undefined, value?: unknown): void {
     const outcome = failure ? releasedOutcome(failure, this.plan) : "ok";
     this.#span?.end(outcome, error);
-    const variable = outcome === "ok" ? this.#changedVariable?.() : undefined;
-    const payload = { contentType: contentType + (variable ? CHANGED + variable.slice(0, 48) : ""), body };
+    this.change = outcome === "ok" || contentType !== "" ? this.#findChange?.(outcome !== "ok") : undefined;
+    const payload = { contentType: contentType + (this.change ? CHANGED + this.change.mark : ""), body };
     if (outcome === "ok") payload.contentType += this.#describeUndo();
     const shown = value === undefined ? undefined : payload.contentType === JSON_TYPE ? maskedJson(body) : preview([value]);
     const unkeyed = outcome === "ok" && this.#isUnkeyed ? ({ unkeyed: true } as const) : {};

@@ -9,9 +9,12 @@ import { createHash } from "node:crypto";
 import { types } from "node:util";
 
 import { isRecord } from "../../codecs/digests.js";
+import { connectionFields } from "../../connections.js";
 import { operandsOf, parametersOf, textOf, tokensOf } from "../../source/text.js";
 import { boundCall } from "./declarations.js";
 import { type Scope, isOfApp, privateFieldsOf, scopesOf } from "./inspector.js";
+import { ADVANCED, type Cursor, isIterator, watchIterator, withSources } from "./iterators.js";
+import { preview } from "./previews.js";
 
 const REMEMBERED_FUNCTIONS = 4096;
 /** The watch for changes stops after so many parts of one value. */
@@ -19,6 +22,10 @@ const WATCHED_PARTS = 100_000;
 /** A larger value is not compared in a replay, because a loop over it would digest it for each step. */
 const COMPARED_PARTS = 512;
 const MAX_COUNTER = 100;
+/** A content type has at most 256 bytes. */
+const MAX_MARK_CHARACTERS = 48;
+/** Among the watched parts, the value of a key whose own parts follow. */
+const NESTED = Symbol("nested");
 const NAMES = /(?<![\w$]|[^.]\.)[A-Za-z_$][\w$]*/g;
 /** Matches the variable at the root of an assignment, or of a call that changes a collection. */
 const TARGETS =
@@ -30,6 +37,16 @@ interface Surroundings {
   readonly scopes: ReadonlySet<string>;
   readonly objects: ReadonlySet<unknown>;
   readonly variables: ReadonlyMap<string, unknown>;
+}
+
+/** What an attempt has done to the role's variables. */
+export interface Change {
+  /** For the outcome's record: the name of a variable, or how far iterators have advanced. */
+  readonly mark: string;
+  /** Names the old and the new value. */
+  readonly values?: string;
+  /** Those for which the mark has entries. */
+  readonly iterators?: readonly Cursor[];
 }
 
 /** The names and texts of the steps that capture nothing of their roles. */
@@ -86,23 +103,45 @@ export class Captures {
     return variables;
   }
 
-  /** Returns a function that names a variable which has changed since. If the role has run meanwhile, only the step's own targets count. */
-  watch(): ((hasRoleRun: boolean) => string | undefined) | undefined {
+  /** The iterators in the variables, in the same order in a replay. */
+  iterators(): Cursor[] {
+    const found: Cursor[] = [];
+    for (const value of this.#variables.values()) this.#contents(value, found);
+    return withSources(found);
+  }
+
+  #contents(value: unknown, iterators: Cursor[] = []): unknown[] {
+    const { objects } = surroundingsOf(this.role);
+    return partsOf(value, (part) => this.resources.has(part) || objects.has(part), WATCHED_PARTS, iterators);
+  }
+
+  /** Returns a function that finds a change since. If the role has run meanwhile, only the step's own targets count. After a failure, only iterators do. */
+  watch(currentAttempt: () => object | undefined): ((hasRoleRun: boolean, hasFailed: boolean) => Change | undefined) | undefined {
     if (this.#variables.size === 0) return undefined;
     const targets = targetsOf(this.#code);
     const mayAssign = boundCall(this.fn) === undefined && (DESTRUCTURING.test(this.#code) || [...this.#variables.keys()].some((it) => targets.has(it)));
     const read = (): Map<string, unknown> => (mayAssign ? this.#read() : this.#variables);
-    const { objects } = surroundingsOf(this.role);
-    const contents = (value: unknown): unknown[] =>
-      partsOf(value, (part) => this.resources.has(part) || objects.has(part), WATCHED_PARTS, true);
-    const before = Array.from(read(), ([name, value]) => [name, contents(value)] as const);
-    return (hasRoleRun) => {
+    const iterators: Cursor[] = [];
+    let owner = "";
+    const before = Array.from(read(), ([name, value]) => {
+      const parts = this.#contents(value, iterators);
+      if (iterators.length > 0) owner ||= name;
+      return [name, parts] as const;
+    });
+    const watched = withSources(iterators);
+    const advances = watched.map((iterator) => watchIterator(iterator, currentAttempt));
+    return (hasRoleRun, hasFailed) => {
       const after = read();
-      return before.find(([name, parts]) => {
-        if (hasRoleRun && !targets.has(name) && !this.#callsMutator(after.get(name))) return false;
-        const present = contents(after.get(name));
-        return present.length !== parts.length || present.some((part, at) => !Object.is(part, parts[at]));
-      })?.[0];
+      for (const [name, parts] of hasFailed ? [] : before) {
+        if (hasRoleRun && !targets.has(name) && !this.#callsMutator(after.get(name))) continue;
+        const values = difference(name, parts, this.#contents(after.get(name)));
+        if (values !== undefined) return { mark: name.slice(0, MAX_MARK_CHARACTERS), values };
+      }
+      const entries = advances.map((entry) => entry());
+      if (entries.every((entry) => entry === "")) return undefined;
+      const record = ADVANCED + entries.join();
+      const isLost = entries.includes(undefined) || record.length > MAX_MARK_CHARACTERS;
+      return isLost ? { mark: owner.slice(0, MAX_MARK_CHARACTERS) } : { mark: record, iterators: watched };
     };
   }
 
@@ -152,6 +191,19 @@ export class Captures {
   }
 }
 
+/** Describes the first of the watched parts that differs. */
+function difference(variable: string, before: readonly unknown[], after: readonly unknown[]): string | undefined {
+  let at = 0;
+  while (at < before.length && Object.is(before[at], after[at]) && Object.is(before[at + 1], after[at + 1])) at += 2;
+  if (at >= before.length && at >= after.length) return undefined;
+  const key = (after.length < before.length ? before : after)[at];
+  const show = (parts: readonly unknown[]): string => {
+    if (at >= parts.length || !Object.is(parts[at], key)) return "unset";
+    return parts[at + 1] === NESTED ? "an object" : preview([parts[at + 1]]);
+  };
+  return `\`${at === 0 ? variable : typeof key === "string" ? key : preview([key])}\` was ${show(before)}, and is ${show(after)}`;
+}
+
 function targetsOf(code: string): Set<string | undefined> {
   return new Set(Array.from(code.matchAll(TARGETS), (match) => match[1] ?? match[2]));
 }
@@ -175,28 +227,32 @@ function classTextOf(value: object): string | undefined {
 }
 
 /**
- * The keys and the primitive values in plain data and, with `hasInstances`, in the instances of the app's classes. An object of a
- * library or of the process may change freely, so it has none, like `undefined`.
+ * The keys and the primitive values in plain data. An object of a library or of the process may change freely, so it has none, like
+ * `undefined`. The watch passes a list for the `iterators`. It also gets the instances of the app's classes, and a value for each key.
  */
-function partsOf(root: unknown, isResource: (value: object) => boolean, limit: number, hasInstances = false): unknown[] {
+function partsOf(root: unknown, isResource: (value: object) => boolean, limit: number, iterators?: Cursor[]): unknown[] {
   const parts: unknown[] = [];
-  const seen = new Set<unknown>([root]);
+  const seen = new Set<object>();
   const add = (key: unknown, value: unknown): void => {
-    if (value === undefined || value === null || typeof value === "function" || types.isProxy(value)) return;
+    if (value === undefined || value === null || typeof value === "function") return;
     if (typeof value !== "object") return void parts.push(key, value);
-    if (isResource(value)) return;
-    if (types.isDate(value)) return void parts.push(key, value.getTime());
+    if (isResource(value) || types.isProxy(value)) return;
+    const isPlain = Object.getPrototypeOf(value) === Object.prototype || Array.isArray(value);
+    if (!isPlain && types.isDate(value)) return void parts.push(key, value.getTime());
+    if (!isPlain && isIterator(value)) return void iterators?.push(value);
     if (ArrayBuffer.isView(value)) {
       return void parts.push(key, createHash("sha1").update(new Uint8Array(value.buffer, value.byteOffset, value.byteLength)).digest("hex"));
     }
-    if (!(isCollection(value) || isRecord(value) || (hasInstances && classTextOf(value) !== undefined))) return;
+    if (!(isPlain || isCollection(value) || isRecord(value) || (iterators && classTextOf(value) !== undefined))) return;
     parts.push(key);
+    if (iterators) parts.push(NESTED);
     seen.add(value);
   };
   add("", root);
   // The set grows meanwhile.
-  for (const value of parts.length === 1 ? seen : []) {
-    const entries = isCollection(value) ? (value as unknown[]).entries() : fieldsOf(value as object, hasInstances);
+  for (const value of seen) {
+    const isPlain = Object.getPrototypeOf(value) === Object.prototype;
+    const entries = !isPlain && isCollection(value) ? (value as unknown[]).entries() : fieldsOf(value, !isPlain && iterators !== undefined);
     for (const [key, item] of entries) {
       if (parts.length >= limit) return parts;
       add(key, item);
@@ -209,9 +265,11 @@ function isCollection(value: unknown): boolean {
   return Array.isArray(value) || types.isMap(value) || types.isSet(value);
 }
 
-function fieldsOf(value: object, hasPrivate: boolean): [unknown, unknown][] {
-  const fields = Object.entries(Object.getOwnPropertyDescriptors(value)).map(([key, it]): [unknown, unknown] => [key, it.value]);
-  return hasPrivate && classTextOf(value)?.includes("#") ? [...fields, ...privateFieldsOf(value)] : fields;
+function fieldsOf(value: object, isWatchedInstance: boolean): [string, unknown][] {
+  const fields = Object.getOwnPropertyNames(value).map((key): [string, unknown] => [key, Object.getOwnPropertyDescriptor(value, key)?.value]);
+  if (!isWatchedInstance) return fields;
+  const exempt = connectionFields(value);
+  return [...fields, ...(classTextOf(value)?.includes("#") ? privateFieldsOf(value) : [])].filter(([key]) => !exempt.includes(key));
 }
 
 function isNumber(value: unknown): value is number {

@@ -10,7 +10,7 @@ import type { StepPlan } from "./plan.js";
 
 /** Ends the content type of an outcome, followed by the name of its compensation, and that of a checkpoint that has any. */
 export const UNDO = ";undo=";
-/** Follows the content type of an outcome whose function changed a variable of the role, and precedes its name. */
+/** Follows the content type of an outcome whose function changed a variable of the role, and precedes the mark of that change. */
 export const CHANGED = ";changed=";
 /** Precedes the name of a top-level step in that of its compensation, unless `app.compensation` has given that one. */
 const OF_STEP = "step:";

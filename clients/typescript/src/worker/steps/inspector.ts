@@ -36,6 +36,18 @@ export function privateFieldsOf(object: object): [string, unknown][] {
   return examine(object, (found) => (found.privateProperties ?? []).map(({ name, value }) => [name, valueOf(value)]));
 }
 
+/** A generator whose parameters have defaults or patterns never counts as new. */
+export function generatorState(generator: object): "new" | "begun" | "closed" {
+  const read = (found: Properties, name: string): string => JSON.stringify(internal(found, name)?.value);
+  const { state, place, fn } = examine(generator, (found) => ({
+    state: internal(found, "[[GeneratorState]]")?.value as unknown,
+    place: read(found, "[[GeneratorLocation]]"),
+    fn: valueOf(internal(found, "[[GeneratorFunction]]")) as object,
+  }));
+  if (state !== "suspended") return state === "closed" ? "closed" : "begun";
+  return place === examine(fn, (found) => read(found, "[[FunctionLocation]]")) ? "new" : "begun";
+}
+
 /** Whether the app defines it, and not Node, a package or this SDK. */
 export function isOfApp(fn: object): boolean {
   const location = examine(fn, (found) => internal(found, "[[FunctionLocation]]")?.value as { scriptId: string } | undefined);

@@ -5,6 +5,7 @@ import { AsyncResource } from "node:async_hooks";
 import type { Payload } from "../../codecs/envelope.js";
 import * as failures from "../../codecs/failures.js";
 import { OutcomeUnknown } from "../../errors.js";
+import { maskPreview } from "../../masking.js";
 import { lineOf } from "../../source/sites.js";
 import { failedSteps } from "../replay/cleanups.js";
 import { Answer } from "../transport/answer.js";
@@ -13,7 +14,11 @@ import { decodeResult, withArguments } from "./arguments.js";
 import { RunningAttempt, type StepOwner, unknownError } from "./attempt.js";
 import { CHANGED, splitUndo } from "./compensations.js";
 import type { Forecast } from "./forecast.js";
+import { ADVANCED, type Cursor, refuseRetired, repeatAdvances, retire } from "./iterators.js";
 import type { StepPlan } from "./plan.js";
+
+/** The instances in which a step has left a generator half read. */
+const retiring = new WeakSet<StepOwner>();
 
 /** Frames drive it, not the code that awaits `answer`, so a side effect is recorded even if the role has moved on. */
 export class Step {
@@ -38,6 +43,8 @@ export class Step {
   #unreceived: [unknown] | undefined;
   /** The run of the current attempt, unless it is replayed. */
   #running: RunningAttempt | undefined;
+  /** Its own retries may go on reading these generators. */
+  #halfRead: Cursor[] = [];
 
   constructor(
     private readonly instance: StepOwner,
@@ -45,6 +52,7 @@ export class Step {
     private readonly pending: Map<number, Step>,
     private plan: StepPlan,
   ) {
+    if (retiring.has(instance)) refuseRetired(plan.captures?.iterators() ?? []);
     this.answer = new Answer(instance.gate.isProtected);
     this.#requestedKey = plan.key;
   }
@@ -165,10 +173,40 @@ export class Step {
       if (header.outcome === "ok") return this.#succeeded(header.order, payload);
       if (payload.contentType === "") return this.#wasCutShort(header.outcome === "unknown");
       this.#isInDoubt = header.outcome === "unknown";
-      this.#failed(payload);
+      const [contentType = "", mark] = payload.contentType.split(CHANGED);
+      if (mark !== undefined) this.#repeat(mark);
+      this.#failed({ contentType, body: payload.body });
+      if (this.answer.done) this.#retireGenerators();
     } catch (error) {
       this.#throw(error);
     }
+  }
+
+  /** Advances the role's iterators as the attempt did. Any other change pauses the role. */
+  #repeat(mark: string): void {
+    const isAdvance = mark.startsWith(ADVANCED);
+    const own = this.#running?.change;
+    const halfRead = isAdvance ? repeatAdvances(own?.iterators ?? this.plan.captures?.iterators() ?? [], mark, own === undefined) : undefined;
+    if (halfRead !== undefined) return void this.#halfRead.push(...halfRead);
+    const values = this.instance.app.recordsArguments ? own?.values : undefined;
+    const subject = isAdvance ? "an iterator of the role" : `the role's variable \`${mark}\`${values ? ` (${maskPreview(values)})` : ""}`;
+    this.#dispute(`changed ${subject}`, "return the new value from the step instead, or declare a client's fields with `connectionState`");
+  }
+
+  #retireGenerators(): void {
+    if (this.#halfRead.length === 0) return;
+    retiring.add(this.instance);
+    const refuse = (): void => this.#dispute("advanced a generator that the role uses again", "pass an array instead");
+    for (const generator of this.#halfRead.splice(0)) retire(generator, refuse);
+    for (const step of this.pending.values()) refuseRetired(step.plan.captures?.iterators() ?? []);
+  }
+
+  #dispute(change: string, remedy: string): void {
+    const { instance, plan } = this;
+    // A session that is stopping must get through its replay, to register the later compensations.
+    if (instance.start.stopping || instance.gate.cancellation !== undefined) return;
+    const place = lineOf(plan.origin ?? new Error());
+    instance.memos.dispute(`change/${plan.name}`, `step \`${plan.name}\` at ${place} ${change}, and a replay would miss that change; ${remedy}`);
   }
 
   #throw(error: unknown): void {
@@ -191,14 +229,8 @@ export class Step {
     const [contentType = "", changed] = splitUndo(marked)[0].split(CHANGED);
     // The copy releases the buffer that the frame was read into.
     if (undo) instance.compensations.add({ key, name, order, result: withArguments({ contentType, body: Buffer.from(body) }, plan.recorded), undo });
-    // A session that is stopping must get through its replay, to register the later compensations.
-    if (changed !== undefined && !instance.start.stopping && instance.gate.cancellation === undefined) {
-      instance.memos.dispute(
-        `change/${name}`,
-        `step \`${name}\` at ${lineOf(plan.origin ?? new Error())} changed the role's variable \`${changed}\`, and a replay ` +
-          "would miss that change; return the new value from the step instead, and keep a client in a variable of the module",
-      );
-    }
+    if (changed !== undefined) this.#repeat(changed);
+    this.#retireGenerators();
     if (this.#running?.knowsStop ?? instance.memos.get(`partial/${key}`) !== undefined) {
       this.#isSpent = true;
       if (this.#hasCaller) this.#throw(new OutcomeUnknown(`step \`${name}\` was interrupted because the session is stopping`));
