@@ -127,6 +127,24 @@ async function erasure() {
   await assert.rejects(handle.status(), rekindle.SessionErased);
 }
 
+async function schedules() {
+  const { schedules } = client;
+  const app = "scenarios-typescript";
+  const input = { scenario: "steps", directory: mkdtempSync(join(process.argv[2] ?? "", "job-")), crash: "none", value: null };
+  const labels = { owner: "typescript" };
+  await assert.rejects(schedules.set(app, "leap", "often"), rekindle.InvalidRequest);
+  await assert.rejects(schedules.set(app, "leap", "0 0 29 2 *", { maxLate: 0 }), rekindle.InvalidRequest);
+  const created = await schedules.set(app, "leap", "0 0 29 2 *", { input, labels, key: 7, maxLate: "1h", overlap: "allow" });
+  assert.deepEqual([created.input, created.key, created.maxLateMs, created.overlap, created.next?.getUTCDate()], [input, "7", 3_600_000, "allow", 29]);
+  assert.deepEqual(await all(schedules.list({ labels })), [created]);
+  await schedules.pause(app, "leap");
+  assert.equal((await schedules.get(app, "leap"))?.paused, true);
+  assert.equal((await reaches(client.session(await schedules.trigger(app, "leap")), "completed")).labels.owner, "typescript");
+  await schedules.resume(app, "leap");
+  assert.equal((await schedules.get(app, "leap"))?.paused, false);
+  assert.deepEqual([await schedules.delete(app, "leap"), await schedules.delete(app, "leap"), await schedules.get(app, "leap")], [true, false, undefined]);
+}
+
 async function debounce() {
   const options = { key: "burst", priority: -2, debounce: "1h" };
   const first = (await start("steps", "first", options)).handle;
@@ -139,4 +157,5 @@ async function debounce() {
 
 await Promise.all([debounce(), history(), signals(), repair(), streams(), control()]);
 await erasure();
+await schedules();
 console.log("ok");

@@ -225,3 +225,10 @@ test("the apps of several services run together", async () => {
   });
   assert.equal(await testing.run(seller, 2, { services: [buyerService()], choices: { boss: "yes" }, crash: "everywhere" }), "3, yes");
 });
+
+test("a test sets the time of its tick", async () => {
+  const tick = new App("clock").workflow("tick", async (ctx) => ctx.scheduledAt?.toISOString() ?? "none");
+  assert.equal(await testing.run(tick, undefined, { scheduledAt: new Date(0), crash: "everywhere" }), "1970-01-01T00:00:00.000Z");
+  assert.equal(await testing.run(tick), "none");
+  await assert.rejects(testing.run(tick, undefined, { scheduledAt: new Date(NaN) }), /must be a `Date`/);
+});

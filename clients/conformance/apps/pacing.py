@@ -43,6 +43,11 @@ async def refunded(ctx: Context, job: Job) -> None:
 
 
 @app.workflow
+async def scheduled(ctx: Context) -> int | None:
+    return None if ctx.scheduled_at is None else int(ctx.scheduled_at.timestamp())
+
+
+@app.workflow
 async def leaf(ctx: Context) -> int:
     return ctx.priority
 

@@ -31,6 +31,8 @@ app.workflow("refunded", async (ctx: Context, input: ReturnType<Job["child"]>) =
 
 const LEAF = "pacing-typescript.leaf";
 
+app.workflow("scheduled", async (ctx: Context) => (ctx.scheduledAt ? ctx.scheduledAt.getTime() / 1000 : null));
+
 app.workflow("leaf", async (ctx: Context) => ctx.priority);
 
 app.workflow("labelled", async (ctx: Context) => [ctx.labels, await ctx.step("read", labels)]);

@@ -58,6 +58,14 @@ def test_a_child_inherits_labels_and_its_turn_unless_the_call_overrides_them(clu
     assert [(it["key"], it["fair_key"]) for it in children] == [("inherits", "ada"), ("overrides", "own")]
 
 
+def test_a_role_reads_the_time_of_its_tick(cluster: Dev, language: str) -> None:
+    app = cluster.deploy(LANGUAGES[language].format("pacing"))
+    assert completes(cluster.admin.start(f"{app}.scheduled")) is None
+    cluster.admin.schedules.set(f"{app}.scheduled", "leap", "0 0 29 2 *")
+    (id,) = cluster.json("schedule", "backfill", app, "leap", "--from", "2024-01-01", "--to", "2024-12-31")["started"]
+    assert completes(cluster.admin.session(id)) == 1_709_164_800
+
+
 def test_an_app_or_a_call_passes_a_priority_on(cluster: Dev, language: str) -> None:
     app = cluster.deploy(LANGUAGES[language].format("pacing"))
     assert completes(cluster.admin.start(f"{app}.heir", priority=10)) == [10, 0, 0, 11]

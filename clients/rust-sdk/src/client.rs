@@ -11,6 +11,7 @@ mod models;
 mod proxies;
 mod rollback;
 pub(crate) mod routing;
+mod schedules;
 pub(crate) mod settings;
 mod signals;
 pub(crate) mod tls;
@@ -28,6 +29,7 @@ pub use self::handle::Handle;
 pub use self::models::{LogLine, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent};
 pub use self::rollback::{AffectedStep, Cut, Repair, Rewind, Rollback};
 use self::routing::{Attempts, Router};
+pub use self::schedules::{ScheduleInfo, Schedules};
 pub use self::settings::ClientBuilder;
 use crate::error::Error;
 use crate::payload::{Encode, VALUE_BYTES, milliseconds};
@@ -255,6 +257,11 @@ impl Client {
             return Ok(self.session(&reply.debounced_id));
         }
         Ok(Handle { created: reply.created, ..self.session(&request.id) })
+    }
+
+    /// Sets, lists, pauses and deletes schedules.
+    pub fn schedules(&self) -> Schedules {
+        Schedules { router: Arc::clone(&self.router) }
     }
 
     /// The handle of a session. Does not contact the cluster.

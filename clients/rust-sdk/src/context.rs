@@ -76,6 +76,11 @@ impl Context {
         Ok(self.instance.start.priority())
     }
 
+    /// The time of the tick for which a schedule has started the session, also in a backfill or a fork. A child has none.
+    pub fn scheduled_at(&self) -> Option<SystemTime> {
+        Some(SystemTime::UNIX_EPOCH + Duration::from_millis(self.instance.start.ledger.as_ref()?.scheduled_at?))
+    }
+
     /// Increases each time the role restarts. For diagnostics only: it differs on replay.
     pub fn incarnation(&self) -> u64 {
         self.instance.start.incarnation

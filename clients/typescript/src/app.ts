@@ -139,6 +139,8 @@ export interface ScheduleOptions {
   input?: unknown;
   /** Whether to skip a tick while the previous session has not finished. Default: "skip". */
   overlap?: "skip" | "allow";
+  /** Skips a tick that has not begun to run within this time, which is at least 1 s. */
+  maxLate?: Duration;
   /** Identifies the schedule across revisions. Default: its position. */
   name?: string;
   /** The workflow to start, if the app has several. */
@@ -383,7 +385,7 @@ export class App {
       this.parent.schedule(cron, { ...options, workflow: this });
       return this;
     }
-    const { name = `schedule-${this.#schedules.length + 1}`, timezone, input, overlap, workflow, ...rest } = options;
+    const { name = `schedule-${this.#schedules.length + 1}`, timezone, input, overlap, maxLate, workflow, ...rest } = options;
     rejectUnknown(`schedule "${cron}"`, rest);
     let hasIntegers = false;
     const { contentType, body } = encode(input ?? null, () => (hasIntegers = true));
@@ -395,6 +397,7 @@ export class App {
       cron,
       timezone,
       overlap,
+      max_late_ms: maxLate === undefined ? undefined : milliseconds(maxLate),
       workflow: workflow?.parent && workflow.name.slice(this.name.length + 1),
       input: (JSON.parse(body.toString()) as unknown) ?? undefined,
     });

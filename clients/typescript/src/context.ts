@@ -191,6 +191,8 @@ export interface Context extends Signals {
   readonly joined: boolean;
   /** The session's priority, which `{ priority: ctx.priority }` passes on to a child. */
   readonly priority: number;
+  /** The time of the tick for which a schedule has started the session, also in a backfill or a fork. A child has none. */
+  readonly scheduledAt: Date | undefined;
   /**
    * The labels with which the session started, without the cluster's own, such as `parent`. `label` does not change them, so replays,
    * forks and trials read the same. Steps call `labels()`.

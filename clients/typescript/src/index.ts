@@ -8,6 +8,7 @@ export type { Workflow, WorkflowOptions } from "./app.js";
 export { Client } from "./client/client.js";
 export type { ClientOptions, ListOptions, StartOptions } from "./client/client.js";
 export type { EraseOptions, Erasure } from "./client/erasures.js";
+export type { ScheduleInfo, Schedules, SetScheduleOptions } from "./client/schedules.js";
 export { Handle } from "./client/handle.js";
 export type { FollowOptions, OutputOptions, ResultOptions, SendOptions, StreamOptions } from "./client/handle.js";
 export type { LogLine, OrphanedStep, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent } from "./client/models.js";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
 use rekindle_sdk::client::{Client, Erase, Filter, Handle, Rewind, SessionInfo, StartOptions, Status};
-use rekindle_sdk::{Error, ErrorKind, Result};
+use rekindle_sdk::{Error, ErrorKind, Result, Schedule};
 use serde_json::{Value, json};
 
 use crate::job::Job;
@@ -45,6 +45,7 @@ pub(crate) async fn check(directory: &str) -> Result {
     // Spawning shows that the futures of the client are `Send`.
     tokio::spawn(rejections(sessions.client.clone())).await??;
     tokio::spawn(erasure(sessions.client.clone())).await??;
+    tokio::spawn(schedules(sessions.client.clone())).await??;
     results(&sessions).await?;
     control(&sessions).await?;
 
@@ -66,6 +67,26 @@ async fn erasure(client: Client) -> Result {
     let receipt = client.erase(tenant.terminate()).await?;
     assert!(receipt.confirmed && receipt.sessions == [handle.id()], "{receipt:?}");
     assert_eq!(kind(handle.status().await), Some(ErrorKind::SessionErased));
+    Ok(())
+}
+
+async fn schedules(client: Client) -> Result {
+    let schedules = client.schedules();
+    assert_eq!(kind(schedules.set(APP, "leap", Schedule::new("often")).await), Some(ErrorKind::Invalid));
+    let lateness = Duration::from_hours(1);
+    let leap = Schedule::new("0 0 29 2 *").input(&7).label("owner", "rust").key("ada").max_late(lateness);
+    let created = schedules.set(APP, "leap", leap).await?;
+    assert_eq!(
+        (created.input.decode::<u8>()?, created.key.as_deref(), created.max_late),
+        (7, Some("ada"), Some(lateness))
+    );
+    assert_eq!(schedules.list("", &[("owner", "rust")]).try_collect::<Vec<_>>().await?, [created]);
+    schedules.pause(APP, "leap").await?;
+    assert!(schedules.get(APP, "leap").await?.is_some_and(|it| it.paused));
+    schedules.resume(APP, "leap").await?;
+    assert!(schedules.get(APP, "leap").await?.is_some_and(|it| it.next.is_some()));
+    assert!(schedules.delete(APP, "leap").await? && !schedules.delete(APP, "leap").await?);
+    assert_eq!(kind(schedules.trigger(APP, "leap").await), Some(ErrorKind::Invalid));
     Ok(())
 }
 

@@ -55,6 +55,10 @@ async fn labelling(ctx: Context) -> Result<Vec<BTreeMap<String, String>>> {
     Ok(read)
 }
 
+async fn scheduled(ctx: Context) -> Result<Option<u64>> {
+    Ok(ctx.scheduled_at().map(|time| time.duration_since(std::time::UNIX_EPOCH)).transpose()?.map(|it| it.as_secs()))
+}
+
 async fn heir(ctx: Context) -> Result<Vec<i32>> {
     let inherited: i32 = ctx.child(LEAF, &()).call().await?;
     let named: i32 = ctx.child(LEAF, &()).priority(0).call().await?;
@@ -75,6 +79,7 @@ pub(crate) async fn main() -> ExitCode {
         .inherit_priority(true)
         .workflow("throttled", throttled)
         .workflow("refunded", refunded)
+        .workflow("scheduled", scheduled)
         .workflow("leaf", leaf)
         .workflow("heir", heir)
         .workflow("labelled", labelled)

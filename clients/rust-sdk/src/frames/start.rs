@@ -76,6 +76,7 @@ pub(crate) struct Ledger {
     stops: bool,
     /// That of the session.
     priority: i32,
+    pub(crate) scheduled_at: Option<u64>,
     /// Those with which the session started.
     labels: Option<BTreeMap<String, String>>,
     /// Set from feature level 8 on.

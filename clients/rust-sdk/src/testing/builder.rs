@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::messages::{Bounds, Crash, Options, Request, Selection};
 use super::mocks::{Mock, Mocks};
@@ -225,6 +225,12 @@ impl<O: Decode> Test<O> {
     /// Gives the session a label.
     pub fn label(mut self, name: &str, value: &str) -> Self {
         self.options.labels.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
+    /// Sets [`Context::scheduled_at`](crate::Context::scheduled_at), as if a schedule had started the session.
+    pub fn scheduled_at(mut self, time: SystemTime) -> Self {
+        self.options.scheduled_at_ms = Some(milliseconds(time.duration_since(UNIX_EPOCH).unwrap_or_default()));
         self
     }
 

@@ -23,6 +23,7 @@ pub(super) struct Options {
     pub(super) session: String,
     pub(super) seed: String,
     pub(super) start_ms: u64,
+    pub(super) scheduled_at_ms: Option<u64>,
     pub(super) sizes: BTreeMap<String, u32>,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) patches_off: Option<Vec<String>>,

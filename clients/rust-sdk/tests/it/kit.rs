@@ -9,6 +9,7 @@ mod joins;
 mod mocks;
 mod posts;
 mod protocols;
+mod schedules;
 mod trials;
 
 use std::fmt::Debug;

@@ -7,9 +7,10 @@ import { traceHeaders } from "../tracing.js";
 import { type LimitOptions, checkPriority, checkSizes, isCount } from "../flow.js";
 import { type EraseOptions, type Erasure, erase } from "./erasures.js";
 import { Handle } from "./handle.js";
-import { sessionInfo, statusNumber, toPayload } from "./messages.js";
+import { appName, labelTexts, sessionInfo, statusNumber, toPayload } from "./messages.js";
 import type { SessionInfo, Status } from "./models.js";
 import { Router } from "./router.js";
+import { Schedules } from "./schedules.js";
 import { resolveSettings } from "./settings.js";
 
 declare module "../errors.js" {
@@ -92,12 +93,15 @@ export interface ListOptions {
  * Calls throw a subclass of `ClientError` if the cluster rejects them or cannot be reached.
  */
 export class Client {
+  /** Sets, lists, pauses and deletes schedules. */
+  readonly schedules: Schedules;
   readonly #router: Router;
   /** @internal Pins the sessions that it starts to a call of `App.run`. */
   protected runRegistration = "";
 
   constructor(options: ClientOptions = {}) {
     this.#router = new Router(resolveSettings(options));
+    this.schedules = new Schedules(this.#router);
   }
 
   /**
@@ -218,12 +222,4 @@ export class Client {
 /** The Unix time of a time or an age. */
 function pastMs(time: Date | Duration): number {
   return milliseconds(Math.max(0, time instanceof Date ? time.getTime() : Date.now() - milliseconds(time)));
-}
-
-function appName(app: App | string): string {
-  return typeof app === "string" ? app : app.name;
-}
-
-function labelTexts(labels: StartOptions["labels"] = {}): Record<string, string> {
-  return Object.fromEntries(Object.entries(labels).map(([name, value]) => [name, String(value)]));
 }

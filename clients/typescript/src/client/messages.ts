@@ -27,6 +27,14 @@ export function statusNumber(status: Status): number {
   return AppStatus[status];
 }
 
+export function appName(app: { readonly name: string } | string): string {
+  return typeof app === "string" ? app : app.name;
+}
+
+export function labelTexts(labels: Readonly<Record<string, string>> = {}): Record<string, string> {
+  return Object.fromEntries(Object.entries(labels).map(([name, value]) => [name, String(value)]));
+}
+
 export function toPayload(value: unknown, what: string): Init<Decoded<"Payload">> {
   const { contentType, body } = checkSize(encode(value), what);
   return { contentType, data: body };

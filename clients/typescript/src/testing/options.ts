@@ -77,6 +77,8 @@ export interface TestOptions {
   replay?: boolean;
   /** The session's id. Default: "test". */
   id?: string;
+  /** Becomes `ctx.scheduledAt`, as if a schedule had started the session. */
+  scheduledAt?: Date;
   /** By family, instead of its `count`. */
   sizes?: Readonly<Record<string, number>>;
   /** The labels with which the session starts. */

@@ -45,7 +45,7 @@ export class Plan {
 
   /** @param isCommand Hints name flags instead of options. */
   constructor(target: App, input: unknown, all: TestOptions, isCommand = false) {
-    const { play, choices, explore, maxRuns, maxRounds, services = [], ...others } = all;
+    const { play, choices, explore, maxRuns, maxRounds, services = [], scheduledAt, ...others } = all;
     const { crash, kill, cancel, check, replay, patchesOff, maxCrashes = 200, ...options } = others;
     const { id = "test", steps = {}, signals = [], apps = [], sizes, labels, cancelAfter, strict, strictMocks, state, ...rest } = options;
     const [misspelt] = Object.keys(rest);
@@ -54,6 +54,9 @@ export class Plan {
     if (![undefined, "everywhere"].includes(cancel)) throw new UsageError('`cancel` must be "everywhere"; `cancelAfter` takes a time');
     if (![target, ...services, ...apps].every((it) => it instanceof App)) {
       throw new UsageError("a test runs an app, or a result of `app.workflow`");
+    }
+    if (scheduledAt !== undefined && !(scheduledAt instanceof Date && scheduledAt.getTime() >= 0)) {
+      throw new UsageError("`scheduledAt` must be a `Date` from 1970 on");
     }
     this.cast = new Cast({ play, choices, explore, maxRuns, maxRounds });
     this.services = servicesOf(target.parent ?? target, services);
@@ -74,6 +77,7 @@ export class Plan {
       session: id,
       seed: randomBytes(16).toString("hex"),
       start_ms: Date.now(),
+      scheduled_at_ms: scheduledAt?.getTime(),
       sizes: checkSizes(sizes, UsageError),
       labels: checkLabels(labels),
       patches_off: patchesOff,

@@ -80,6 +80,16 @@ export class RoleContext extends RoleSignals implements Context {
     return startLabels(this.#instance.start, "ctx.labels");
   }
 
+  get scheduledAt(): Date | undefined {
+    const time = this.#instance.start.ledger.scheduled_at;
+    return time === undefined ? undefined : new Date(time);
+  }
+
+  /** As for `priority`. */
+  set scheduledAt(value: Date | undefined) {
+    Object.defineProperty(this, "scheduledAt", { value, writable: true, enumerable: true, configurable: true });
+  }
+
   get loaded(): unknown {
     return this.#instance.environment.state;
   }

@@ -116,6 +116,7 @@ export interface Start {
     reference: number;
     /** That of the session. */
     priority: number;
+    scheduled_at?: number;
     /** Those with which the session started. Set from feature level 12 on. */
     labels?: Record<string, string>;
   };
