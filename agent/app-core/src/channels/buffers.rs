@@ -240,7 +240,7 @@ impl Channels {
         is_there
     }
 
-    fn next_message(&self, track: &Track, from: RoleId) -> Option<(&Message, Ticket)> {
+    pub(crate) fn next_message(&self, track: &Track, from: RoleId) -> Option<(&Message, Ticket)> {
         self.get(from, track.role)?.message(track.progress.received.get(from) + 1)
     }
 

@@ -7,13 +7,16 @@
 //!
 //! No replay registers the compensations of a hidden round, or of a role that stays down. The outcomes of such a role's steps therefore
 //! describe their compensations, and its later instances adopt them.
+//!
+//! A role without a worker cannot receive the request that takes it to its choice, so the request's arrival opens the branches. If one
+//! fires, the agent receives the request for the role, and replay hides that too: the role's code might have done something else first.
 
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rekindle_protocol::image::Direction;
-use rekindle_protocol::network::{Fallback, Participant, Trigger};
+use rekindle_protocol::network::{Fallback, Participant, Transition, Trigger};
 use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::journal::{DEADLINE_KEY, Event, Record, StepOutcome, Taken, Verdict};
 use rekindle_statemachine::apps::payload::{Payload, is_json};
@@ -31,7 +34,9 @@ const MAX_FAILED_MESSAGE_BYTES: usize = 1 << 20;
 
 /// Takes the role's branch whose deadline has passed or whose signal has come, and keeps the deadline's timer up to date.
 pub(crate) fn advance(slot: &mut Slot, env: &Env, stores: &mut Stores) {
-    let (role, fallbacks) = (slot.track.role, open_fallbacks(&slot.track, env));
+    let role = slot.track.role;
+    let request = unreceived_request(slot, env, &stores.channels);
+    let fallbacks = request.map_or_else(|| open_fallbacks(&slot.track, env), |(_, fallbacks)| fallbacks);
     if fallbacks.is_empty() && slot.deadline.is_none() {
         return;
     }
@@ -40,7 +45,7 @@ pub(crate) fn advance(slot: &mut Slot, env: &Env, stores: &mut Stores) {
         numbered().filter_map(|(at, it)| if let Trigger::After { ms } = it.trigger { Some((ms, at)) } else { None });
     let after = after.min();
     // The message count identifies the timer: it does not change while the role is at this choice.
-    let messages = slot.track.progress.sent.sum() + slot.track.progress.received.sum();
+    let messages = slot.track.progress.sent.sum() + slot.track.progress.received.sum() + u64::from(request.is_some());
     // A rollback that takes a message back restarts the deadline.
     let withdrawn = stores.calls.state.effects_of(role).filter(|it| it.was_cut).map_or(0, |it| it.withdrawn_questions);
     let suffix = if withdrawn > 0 { format!("~{withdrawn}") } else { String::new() };
@@ -70,7 +75,14 @@ pub(crate) fn advance(slot: &mut Slot, env: &Env, stores: &mut Stores) {
     }
     let trigger = stores.inbox.signals.iter().find(|it| Some(it.number) == signal);
     let payload = trigger.map(|it| it.payload.clone()).unwrap_or_default();
-    if take(slot, env, stores, (branch, signal, time), payload, None) {
+    let mut received_at = None;
+    if let Some((transition, _)) = request {
+        received_at = receive_hidden(&mut slot.track, env, stores, transition, &fallbacks[usize::from(branch)]);
+        if received_at.is_none() {
+            return;
+        }
+    }
+    if take(slot, env, stores, (branch, signal, time), payload, received_at) {
         stores.inbox.signals.retain(|it| Some(it.number) != signal && !(it.role == role && it.question.is_some()));
         if let Some((ms, _)) = after.filter(|_| signal.is_none()) {
             let deadline = Duration::from_millis(ms);
@@ -78,6 +90,42 @@ pub(crate) fn advance(slot: &mut Slot, env: &Env, stores: &mut Stores) {
             stores.reporter.log(role, "info", text, env);
         }
     }
+}
+
+/// The message that would take a role without a worker to a choice with branches, and those branches.
+fn unreceived_request<'a>(slot: &Slot, env: &'a Env, channels: &Channels) -> Option<(Transition<'a>, &'a [Fallback])> {
+    let track = &slot.track;
+    if !slot.role.as_ref()?.lacks_worker() || !can_branch(track, env) || !open_fallbacks(track, env).is_empty() {
+        return None;
+    }
+    let machine = track.machine(&env.network);
+    let peers = track.progress.cursor.transitions(machine).map(|it| it.edge.action.peer);
+    let mut arrived = peers.filter(|peer| channels.next_message(track, *peer).is_some());
+    arrived.find_map(|peer| {
+        let transition = channels.receivable(track, &env.network, peer)?;
+        let mut cursor = track.progress.cursor.clone();
+        let discarded = cursor.take(machine, transition);
+        let fallbacks = cursor.fallbacks(machine);
+        (discarded.is_empty() && !fallbacks.is_empty()).then_some((transition, fallbacks))
+    })
+}
+
+/// Receives a request for a role, and returns the event's position. `None` if the branch would not hide the event.
+fn receive_hidden(
+    track: &mut Track,
+    env: &Env,
+    Stores { channels, reporter, .. }: &mut Stores,
+    transition: Transition<'_>,
+    Fallback { to, .. }: &Fallback,
+) -> Option<u64> {
+    let repeats_round = *to != transition.edge.to && track.round_start(*to).is_some();
+    if !repeats_round && !track.machine(&env.network).node(*to).is_final() {
+        return None;
+    }
+    let position = track.progress.position;
+    channels.receive(track, &env.network, transition);
+    reporter.record(track, Event::Received { from: transition.edge.action.peer, more: false });
+    Some(position)
 }
 
 /// Whether a new instance would see nothing before the branch that has ended the role, so that it need not run the role's code.
@@ -93,10 +141,11 @@ pub(crate) fn can_wake(track: &Track, env: &Env) -> bool {
 }
 
 fn open_fallbacks<'a>(track: &Track, env: &'a Env) -> &'a [Fallback] {
-    if track.recorded().is_some() || track.progress.down || env.stop.is_some() {
-        return &[];
-    }
-    track.progress.cursor.fallbacks(track.machine(&env.network))
+    if can_branch(track, env) { track.progress.cursor.fallbacks(track.machine(&env.network)) } else { &[] }
+}
+
+fn can_branch(track: &Track, env: &Env) -> bool {
+    track.recorded().is_none() && !track.progress.down && env.stop.is_none()
 }
 
 /// The index and the failure count of the role's `on failure` branch, if its current state has one.

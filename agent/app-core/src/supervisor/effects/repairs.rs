@@ -113,8 +113,11 @@ fn is_quiet(slots: &[Slot], env: &Env, calls: &CallLog) -> bool {
             return role.absence.need.is_none() && slot.track.recorded().is_none();
         }
         let had_ended = |key: &str| calls.call(slot.track.role, key).is_some_and(Call::has_claimed_outcome);
-        let is_waiting =
-            (role.is_blocked() || role.instance.runs_a_step()) && !role.instance.awaits_repeated_end(had_ended);
+        // It continues in another process.
+        let is_leaving = role.instance.has_stopped() || role.instance.evacuation_deadline().is_some();
+        let is_waiting = (role.is_blocked() || role.instance.runs_a_step())
+            && !role.instance.awaits_repeated_end(had_ended)
+            && !is_leaving;
         is_running(role)
             && role.instance.outbox.queued() == 0
             && !awaits_supplied(slot, calls)
