@@ -13,19 +13,18 @@ const OUTCOMES: u64 = 2_000;
 
 #[test]
 fn long_journals_with_retries_far_apart_are_shown_exactly() {
-    // One step of each role fails again and again, once in about this many outcomes.
+    // One step of the first role fails again and again, once in this many outcomes.
     for spacing in [2, 20, 45, 60] {
         let mut cluster = Cluster::new(spec(None, RevisionSpec::default()));
         cluster.start(start("long", "", 0)).expect("started");
         cluster.schedule();
         let mut random = Random(spacing);
-        let mut failures = [0, 0];
+        let mut number = 0;
         let mut records = Vec::new();
         for order in 1..=OUTCOMES {
-            let role = RoleId(u16::from(random.below(8) == 0));
+            let role = RoleId(u16::from(order % spacing > 0 && random.below(8) == 0));
             let (attempt, verdict) = if order % spacing == 0 {
-                failures[role.index()] += 1;
-                let number = failures[role.index()];
+                number += 1;
                 (Attempt { key: format!("flaky/{number}"), name: "flaky".to_owned(), number }, Verdict::Error)
             } else {
                 (Attempt { key: format!("step#{order}/1"), name: "step".to_owned(), number: 1 }, Verdict::Ok)
@@ -40,7 +39,7 @@ fn long_journals_with_retries_far_apart_are_shown_exactly() {
         let session = cluster.session("long");
         let revision = cluster.machine.apps().revision(session.revision).expect("its revision");
         let whole = Details::of(session, revision);
-        assert!(whole.steps.iter().any(|step| step.errors.len() > 1), "{spacing}: {:?}", whole.steps);
+        assert!(whole.steps.iter().any(|step| step.errors.len() == 8), "{spacing}");
         assert_eq!(Details::shown(session, revision), whole, "{spacing}");
     }
 }
