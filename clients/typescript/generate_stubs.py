@@ -64,7 +64,7 @@ def describe(field: Any) -> str:
 
 def lines(file: Any) -> Iterator[str]:
     """The generated module."""
-    methods = [file.services_by_name["Applications"].methods_by_name[name] for name in METHODS + OPERATING + STREAMS + SERVING]
+    methods = [file.services_by_name["Applications"].methods_by_name[name] for name in METHODS + OPERATING + SCHEDULES + STREAMS + SERVING]
     messages = list(dict.fromkeys(it for method in methods for it in (method.input_type, method.output_type)))
     for message in messages:
         inner = dict.fromkeys(value_of(field).message_type for field in message.fields)

@@ -24,6 +24,15 @@ export const AppAction = {
   resume_repair: 50,
 } as const;
 
+export const ScheduleAction = {
+  pause: 1,
+  resume: 2,
+  trigger: 3,
+  backfill: 4,
+  delete: 5,
+  resume_restored: 6,
+} as const;
+
 export const METHODS = {
   Start: ["AppStartRequest", "AppStartReply"],
   Get: ["AppGetRequest", "AppSession"],
@@ -39,6 +48,9 @@ export const METHODS = {
   Resolve: ["AppResolveRequest", "AppResolveReply"],
   Erase: ["AppEraseRequest", "AppErasure"],
   SetLimit: ["SetLimitRequest", "SetLimitReply"],
+  SetSchedule: ["SetScheduleRequest", "SetScheduleReply"],
+  ListSchedules: ["ListSchedulesRequest", "ListSchedulesReply"],
+  ControlSchedule: ["AppScheduleRequest", "AppScheduleReply"],
   Outputs: ["AppOutputsRequest", "AppOutput"],
   Stream: ["AppStreamRequest", "AppStreamEvent"],
   Logs: ["AppLogsRequest", "AppLogLine"],
@@ -281,6 +293,49 @@ export const MESSAGES = {
   },
   SetLimitReply: {
   },
+  SetScheduleRequest: {
+    requestId: [1, "bytes"],
+    app: [2, "string"],
+    name: [3, "string"],
+    cron: [4, "string"],
+    timezone: [5, "string"],
+    input: [6, "Payload", "optional"],
+    labels: [7, "string", "map"],
+    key: [8, "string"],
+    allowsOverlap: [9, "bool"],
+    maxLateMs: [10, "uint64", "optional"],
+  },
+  SetScheduleReply: {
+    schedule: [1, "AppSchedule", "optional"],
+    created: [2, "bool"],
+    warnings: [3, "string", "repeated"],
+  },
+  ListSchedulesRequest: {
+    app: [1, "string"],
+    name: [2, "string"],
+    labels: [3, "string", "map"],
+    limit: [4, "uint32"],
+    pageToken: [5, "string"],
+  },
+  ListSchedulesReply: {
+    schedules: [1, "AppSchedule", "repeated"],
+    nextPageToken: [2, "string"],
+  },
+  AppScheduleRequest: {
+    requestId: [1, "bytes"],
+    app: [2, "string"],
+    schedule: [3, "string"],
+    action: [4, "uint32"],
+    fromMs: [5, "uint64"],
+    toMs: [6, "uint64"],
+    dryRun: [7, "bool"],
+  },
+  AppScheduleReply: {
+    schedule: [1, "string"],
+    sessions: [2, "ScheduledSession", "repeated"],
+    nextMs: [3, "uint64"],
+    deleted: [4, "bool"],
+  },
   AppOutputsRequest: {
     id: [1, "string"],
     role: [2, "string"],
@@ -420,6 +475,29 @@ export const MESSAGES = {
     id: [1, "string"],
     startedMs: [2, "uint64"],
     confirmed: [3, "bool"],
+  },
+  AppSchedule: {
+    name: [1, "string"],
+    cron: [2, "string"],
+    timezone: [3, "string"],
+    nextMs: [4, "uint64"],
+    paused: [160, "bool"],
+    blockedBy: [161, "AppSession", "optional"],
+    app: [5, "string"],
+    workflow: [6, "string"],
+    fromClient: [7, "bool"],
+    input: [8, "Payload", "optional"],
+    labels: [9, "string", "map"],
+    key: [10, "string"],
+    allowsOverlap: [11, "bool"],
+    maxLateMs: [12, "uint64", "optional"],
+    skippedLate: [13, "uint64"],
+    skippedOverlap: [14, "uint64"],
+    blockedReason: [15, "string"],
+  },
+  ScheduledSession: {
+    id: [1, "string"],
+    created: [2, "bool"],
   },
   DeployRequest: {
     manifest: [1, "string"],
