@@ -5,6 +5,7 @@
 
 mod commands;
 mod records;
+mod schedules;
 mod traces;
 mod workers;
 
@@ -59,6 +60,8 @@ impl Script {
             self.books(&arguments.session())
         } else if directive == "protocols" {
             self.protocols(&commands::required(&mut arguments, "app"))
+        } else if directive == "schedules" {
+            self.schedules()
         } else if directive == "watch" {
             self.watches = true;
             "watching\n".to_owned()
