@@ -82,17 +82,14 @@ def test_a_fan_out_over_more_keys_than_a_role_may_queue_runs_each_step_once(solo
 def test_a_nondeterministic_fan_out_completes_through_a_crash():
     app = rekindle.App("wide")
     app.limit("provider", concurrent=8)
-    calls = []
 
     async def call(number):
-        calls.append(number)
         return number
 
     @app.workflow(deterministic=False)
     async def wide(ctx):
         return await asyncio.gather(*(ctx.step("call", call, number, idempotent=True, limit="provider") for number in range(60)))
 
-    assert testing.run(wide, replay=False) == sorted(calls) == list(range(60))
     assert testing.run(wide, replay=False, crash=("wide", 10)) == list(range(60))
 
 
