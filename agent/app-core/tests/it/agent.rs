@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rekindle_app_core::{Effect, Engine, ProcessId};
+use rekindle_statemachine::apps::absence::Outages;
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::{Assignment, StreamEvent, ToAgent, ToLeader, relocation_directive};
 use rekindle_statemachine::apps::journal::Report;
@@ -35,6 +36,8 @@ pub(crate) struct Agent<W> {
     pub(crate) delegated: Option<Vec<Effect>>,
     /// If set, the workers are attached, and those that would be killed are collected here.
     pub(crate) disconnecting: Option<Vec<ProcessId>>,
+    /// Those that the leader has sent last on this stream.
+    pub(crate) outages: Option<Outages>,
     /// When the engine has to be polled again.
     pub(crate) deadline: Option<EntryTime>,
     pub(crate) to_leader: VecDeque<Report>,
@@ -54,6 +57,7 @@ impl<W: Workers> Agent<W> {
             requests,
             delegated: None,
             disconnecting: None,
+            outages: None,
             deadline: None,
             to_leader,
             vacated,
@@ -72,6 +76,7 @@ impl<W: Workers> Agent<W> {
         self.to_leader.clear();
         self.requests.clear();
         self.from_leader.clear();
+        self.outages = None;
         let sessions: BTreeSet<Generation> = cluster.machine.app_index().hosted(&self.host).collect();
         for session in &sessions {
             self.direct(cluster, *session);

@@ -1,5 +1,6 @@
 //! The replicated state machine and agents' engines together, with model workers in a deterministic world of faults.
 
+mod absences;
 mod agent;
 mod attached;
 mod audit;
@@ -17,6 +18,7 @@ mod replays;
 mod replication;
 mod rollbacks;
 mod rules;
+mod services;
 mod simulation;
 mod spread;
 mod takeovers;

@@ -26,6 +26,15 @@ fn a_repaired_session_ends_like_the_corrected_program() {
 }
 
 #[test]
+fn a_repair_waits_for_the_services_that_it_needs() {
+    for seed in seeds(25, 500) {
+        if let Err(violation) = Run::with_outages(seed).finish() {
+            panic!("seed {seed}: {violation}");
+        }
+    }
+}
+
+#[test]
 fn a_repair_neither_repeats_nor_drops_a_signal_to_another_session() {
     for seed in seeds(60, 1_500) {
         if let Err(violation) = Run::new(seed).with_posts().finish() {

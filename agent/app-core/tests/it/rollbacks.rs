@@ -28,6 +28,7 @@ use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use self::model::{Instance, Outside};
 use self::sites::Sites;
 use crate::agent::{Agent, Workers, send_directives};
+use crate::services::{self, Services};
 use crate::world::{self, Cluster, spec_of};
 
 const SESSION: &str = "job";
@@ -139,6 +140,8 @@ struct World {
     awaits_upgrade: bool,
     /// Empty unless the session is spread.
     sites: Sites,
+    /// Set if each role has a service, which may be down.
+    services: Option<Services>,
 }
 
 fn specs() -> [RevisionSpec; 5] {
@@ -173,7 +176,8 @@ impl World {
         };
         let agents = ["east", "west", "north"][..2 + usize::from(is_spread)].iter().map(agent).collect();
         let (random, outside, sites) = (StdRng::seed_from_u64(seed), Outside::default(), Sites::default());
-        World { random, spec, cluster, agents, outside, searches: 0, awaits_upgrade: false, sites }
+        let services = spec.has_several_services().then(|| Services::start(&mut cluster));
+        World { random, spec, cluster, agents, outside, searches: 0, awaits_upgrade: false, sites, services }
     }
 
     /// A world in which at least one role is nondeterministic. Of five seeds, one stays at the previous feature level and one begins there.
@@ -220,7 +224,11 @@ impl World {
             (90..95, _) => self.cluster.now.0 += self.random.random_range(1..120),
             (95..97, _) => {
                 let host = self.spec.spread.is_none().then(|| self.agents[at].host.clone());
-                drop(generation.map(|session| self.cluster.apply(AppCommand::Wake { session, host })));
+                match (generation, &self.services) {
+                    (Some(session), Some(services)) => services.wake(&mut self.cluster, session, &self.agents[at].host),
+                    (Some(session), None) => drop(self.cluster.apply(AppCommand::Wake { session, host })),
+                    (None, _) => {}
+                }
             }
             (97, _) => self.operate(at),
             (_, Some(faults)) => self.fault(at, faults),
@@ -228,6 +236,14 @@ impl World {
         }
         if self.spec.spread.is_some() {
             self.step_sites(at, faults);
+        }
+        if let Some(services) = &mut self.services {
+            if faults.is_some() && self.random.random_bool(if services.are_all_up() { 0.005 } else { 0.01 }) {
+                services.toggle(&mut self.cluster, &mut self.random);
+            } else if !services.are_all_up() && (faults.is_none() || self.random.random_bool(0.005)) {
+                services.start_all_but(&mut self.cluster, None);
+            }
+            services.supply(&self.cluster, &mut self.agents[at]);
         }
         send_directives(&mut self.cluster, &mut self.agents);
         self.agents[at].poll(&self.cluster);
@@ -360,6 +376,26 @@ fn no_orphan_survives_no_output_is_retracted_and_no_compensation_is_lost() {
     for fate in [Fate::Compensated, Fate::Kept] {
         assert!(rollbacks.iter().flat_map(|it| &it.steps).any(|step| step.fate == fate), "no step was {fate:?}");
     }
+}
+
+#[test]
+fn rollbacks_stay_consistent_while_services_stop_and_start() {
+    let specs = specs();
+    let mut split = BTreeMap::new();
+    let mut rollbacks = 0;
+    for seed in seeds(6, 150) {
+        let mut random = StdRng::seed_from_u64(!seed);
+        let at = random.random_range(0..specs.len());
+        let subset = random.random_range(0..1 << specs[at].roles.len());
+        let spec = split.entry((at, subset)).or_insert_with(|| {
+            let chosen = specs[at].roles.iter().enumerate().filter(|(role, _)| subset & (1 << role) != 0);
+            let policies = chosen.map(|(_, role)| (role.name.clone(), Policy::Checkpoint)).collect();
+            services::split(RevisionSpec { policies, ..specs[at].clone() }, "1")
+        });
+        let outcome = World::new(seed, spec.clone()).run(Faults::All);
+        rollbacks += outcome.unwrap_or_else(|error| panic!("seed {seed}: {error}")).len();
+    }
+    assert!(rollbacks > 0);
 }
 
 /// In these runs, the home agent is lost after a compensation has run and its role has restarted, but before either is recorded.

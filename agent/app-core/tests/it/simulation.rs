@@ -22,6 +22,7 @@ use crate::agent::{Agent, Workers, send_directives};
 use crate::attached::Fleet;
 use crate::audit;
 use crate::delegates::Delegates;
+use crate::services::{self, Services};
 use crate::worker::{FURTHER_LIMITS, GLITCH, Instance, LIMIT, Outside, number};
 use crate::world::{self, Cluster};
 
@@ -68,6 +69,8 @@ struct World {
     delegates: Option<Delegates>,
     /// Set if the workers are attached.
     fleet: Option<Fleet>,
+    /// Set instead if each role has a service, which may be down.
+    services: Option<Services>,
 }
 
 impl Workers for Processes {
@@ -99,6 +102,7 @@ impl World {
         let has_further_limits = spec.limits.len() > 1;
         let outside = Outside { has_limit: !spec.limits.is_empty(), has_further_limits, ..Outside::default() };
         let is_replicated = spec.roles.iter().any(|role| role.replicas.is_some());
+        let services = spec.has_several_services().then(|| Services::start(&mut cluster));
         World {
             random,
             cluster,
@@ -111,7 +115,8 @@ impl World {
             has_drift: false,
             concurrency: (1, 1),
             delegates,
-            fleet: spec.is_attached().then(Fleet::default),
+            fleet: (spec.is_attached() && services.is_none()).then(Fleet::default),
+            services,
         }
     }
 
@@ -136,6 +141,14 @@ impl World {
         }
         if let Some(fleet) = &mut self.fleet {
             fleet.step(&self.cluster, &mut self.agents, &mut self.outside, faulty, &mut self.random);
+        }
+        if let Some(services) = &mut self.services {
+            if faulty && self.random.random_bool(0.005) {
+                services.toggle(&mut self.cluster, &mut self.random);
+            } else if !faulty && !services.are_all_up() {
+                services.start_all_but(&mut self.cluster, None);
+            }
+            services.supply(&self.cluster, &mut self.agents[at]);
         }
         send_directives(&mut self.cluster, &mut self.agents);
         self.agents[at].poll(&self.cluster);
@@ -239,6 +252,9 @@ impl World {
     fn wake(&mut self, at: usize) {
         let sessions = self.cluster.machine.apps().loaded_sessions();
         if let Some(session) = sessions.map(|session| session.generation).choose(&mut self.random) {
+            if let Some(services) = &self.services {
+                return services.wake(&mut self.cluster, session, &self.agents[at].host);
+            }
             if let Some(fleet) = &self.fleet {
                 fleet.vacate(&mut self.cluster, session);
             }
@@ -364,6 +380,17 @@ fn orders_are_charged_once_or_compensated_whatever_fails() {
     }
     for status in [Status::Completed, Status::Cancelled, Status::TimedOut] {
         assert!(outcomes.contains(&status), "no session was {status:?}");
+    }
+}
+
+#[test]
+fn orders_are_charged_once_or_compensated_while_services_stop_and_start() {
+    let unlimited = services::split(world::spec(), "1");
+    let mut limited = unlimited.clone();
+    limited.limits.insert(LIMIT.to_owned(), Limit { rate: None, concurrent: Some(1) });
+    for seed in seeds(6, 150) {
+        let spec = if seed % 4 == 0 { &limited } else { &unlimited };
+        run(seed, spec).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }
 

@@ -27,6 +27,7 @@ use super::program::{FIRST_RECEIPT, Kind, Program, Provider, Request, Values};
 use super::worker::{END, Instance, World, parse};
 use crate::agent::{Agent, Workers, send_directives};
 use crate::receiver::Receiver;
+use crate::services::{self, Services};
 use crate::world::{self, Cluster, id, spec_of};
 
 const PROTOCOL: &str = "global protocol Exchange(role a, role b) {
@@ -116,12 +117,22 @@ pub(super) struct Run {
     repaired_at: Option<u64>,
     /// The results of the children that have started before that entry, and have acted after it.
     late_results: Vec<u64>,
+    /// Set if each role has a service, which may be down.
+    services: Option<Services>,
 }
 
 impl Run {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         Run::of(Program::generate(&mut random), spec_of(PROTOCOL, &[], &[]), random)
+    }
+
+    pub(super) fn with_outages(seed: u64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut run =
+            Run::of(Program::generate(&mut random), services::split(spec_of(PROTOCOL, &[], &[]), "1"), random);
+        run.services = Some(Services::start(&mut run.cluster));
+        run
     }
 
     /// A program with approvals, whose answers arrive before the repair, during its pause and after it.
@@ -170,6 +181,7 @@ impl Run {
             children: Vec::new(),
             repaired_at: None,
             late_results: Vec::new(),
+            services: None,
         }
     }
 
@@ -203,6 +215,7 @@ impl Run {
             if self.cluster.now.0 - start >= CLAIM_TIMEOUT_MS {
                 return Err("a call has waited for the timeout".to_owned());
             }
+            self.change_services();
             if self.world.is_corrected && self.crashes > 0 && self.random.random_bool(0.03) {
                 self.crash()?;
             } else if self.is_early && self.needs_repair() && self.random.random_bool(0.05) {
@@ -220,6 +233,31 @@ impl Run {
             }
         }
         Err("the session never ends".to_owned())
+    }
+
+    /// Like a crash, an outage interrupts no step before the repair.
+    fn change_services(&mut self) {
+        let is_hosted = self.session().host().is_some();
+        let Some(services) = &mut self.services else { return };
+        let chance = if is_hosted { 0.02 * f64::from(self.world.is_corrected) } else { 0.2 };
+        if self.random.random_bool(chance) {
+            services.toggle(&mut self.cluster, &mut self.random);
+        }
+        services.supply(&self.cluster, &mut self.agent);
+        self.agent.poll(&self.cluster);
+    }
+
+    fn next_wake(&self) -> Option<AppCommand> {
+        if let Some(services) = &self.services {
+            return services.plan(&self.cluster, self.generation, &self.agent.host);
+        }
+        let needs_agent = match &self.session().lifecycle.phase {
+            Phase::Running(host) => *host != self.agent.host,
+            phase => *phase != Phase::Waiting,
+        };
+        let is_due = self.cluster.machine.app_index().next_due().is_some_and(|at| at <= self.cluster.now);
+        let host = Some(self.agent.host.clone());
+        (needs_agent || is_due).then_some(AppCommand::Wake { session: self.generation, host })
     }
 
     fn session(&self) -> &AppSession {
@@ -297,12 +335,7 @@ impl Run {
             moves.extend((!instance.out.is_empty()).then_some(Move::Write(*id)));
             moves.extend((0..instance.running.len()).map(|at| Move::Perform(*id, at)));
         }
-        let needs_agent = match &self.session().lifecycle.phase {
-            Phase::Running(host) => *host != self.agent.host,
-            phase => *phase != Phase::Waiting,
-        };
-        let is_due = self.cluster.machine.app_index().next_due().is_some_and(|at| at <= self.cluster.now);
-        moves.extend((needs_agent || is_due).then_some(Move::Wake));
+        moves.extend(self.next_wake().map(|_| Move::Wake));
         moves
     }
 
@@ -312,7 +345,7 @@ impl Run {
             Move::Direct => self.agent.handle_directive(&self.cluster),
             Move::Commit => drop(self.agent.report(&mut self.cluster)),
             Move::Wake => {
-                let wake = AppCommand::Wake { session: self.generation, host: Some(self.agent.host.clone()) };
+                let wake = self.next_wake().expect("a possible move");
                 self.cluster.apply(wake).expect("an unfinished session");
                 let child = Generation(self.cluster.entries);
                 self.children.extend(self.cluster.machine.apps().loaded(child).map(|_| child));
@@ -362,6 +395,10 @@ impl Run {
     fn wait(&mut self) -> Result<(), String> {
         let next = self.agent.deadline.into_iter().chain(self.cluster.machine.app_index().next_due()).min();
         let is_idle = next.is_none_or(|at| at.0 >= self.cluster.now.0 + 1_000);
+        if let Some(services) = self.services.as_mut().filter(|it| is_idle && !it.are_all_up()) {
+            services.start_all_but(&mut self.cluster, None);
+            return Ok(());
+        }
         if let Some(answer) = self.world.approver.answer_awaited(self.session(), self.revision()).filter(|_| is_idle) {
             if self.needs_repair() && self.random.random_bool(0.5) && self.repair() {
                 self.is_early = true;
