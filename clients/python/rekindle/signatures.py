@@ -59,7 +59,7 @@ class Compensated(Protocol[Decorator, Result, Rest]):
     ) -> Decorator | Callable[[Callable[..., Result | Awaitable[Result]] | _SameParameters[Result, Rest]], NoReturn]: ...
 
 
-class CallOptions(TypedDict, total=False):
+class SessionOptions(TypedDict, total=False):
     """The keywords that all ways to start a session share."""
 
     key: object
@@ -67,6 +67,11 @@ class CallOptions(TypedDict, total=False):
     sizes: Mapping[str, int] | None
     priority: int
     labels: Mapping[str, object] | None
+
+
+class CallOptions(SessionOptions, total=False):
+    """The keywords of `ctx.call`."""
+
     fair_key: object
 
 
@@ -84,12 +89,11 @@ class RequestOptions(TypedDict, total=False):
     idempotency_key: object
 
 
-class StartOptions(CallOptions, total=False):
+class StartOptions(SessionOptions, total=False):
     """The keywords of `Client.start`."""
 
     id: object
     delay: Duration | datetime | None
-    labels: Mapping[str, object] | None
     signal: tuple[str, Any] | str | None
     reuse: Literal["finished", "existing"] | None
     debounce: Duration | None

@@ -17,7 +17,7 @@ from ..client import apps_pb2 as pb
 from ..client import inputs, messages
 from ..durations import Duration, milliseconds
 from ..errors import InputMismatch, InvalidRequest, SessionExists, UsageError
-from ..signatures import CallOptions
+from ..signatures import SessionOptions
 from . import database
 from .schema import SEPARATOR, outbox
 
@@ -34,10 +34,9 @@ _MAX_LABELS = 32
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
 
-class _Options(CallOptions, total=False):
+class _Options(SessionOptions, total=False):
     id: object
     delay: Duration | datetime | None
-    labels: Mapping[str, object] | None
     keep: Duration | None
     reuse: Literal["finished", "existing"] | None
 
