@@ -28,7 +28,7 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, NoReturn
 from zlib import crc32
 
@@ -107,7 +107,7 @@ class Readings:
         self._is_replayed = run.role.is_deterministic and "exposed" not in run.start
         if self._reading != "recorded":
             self._live = done._replace(description=b"")
-            self._steady = dict(sorted(digests(run, done).items() & before.items()))
+            self._steady = dict(sorted(digests(run, done, variables.of(done).keys() - before).items() & before.items()))
         if reading is None and stored is not None:
             self._steady |= dict.fromkeys(filter(None, [*variables.arguments(done), variables.captures(done).result]), _ANY)
         if reading != "live" and run.rules.recollects_values:
@@ -307,18 +307,20 @@ class Readings:
 def at_request(run: RoleRun, compensation: Compensation, declared: Reading | None) -> Digests:
     """For `Readings.of_step`."""
     reading = declared or run.reading
-    is_recorded = reading == "recorded" or (reading is None and run.rules.recollects_values and not variables.may_capture(compensation))
-    return {} if is_recorded else digests(run, compensation)
+    records_arguments = reading is None and run.rules.recollects_values
+    if reading == "recorded" or (records_arguments and not variables.may_capture(compensation)):
+        return {}
+    return digests(run, compensation, variables.arguments(compensation) if records_arguments else ())
 
 
-def digests(run: RoleRun, compensation: Compensation) -> Digests:
+def digests(run: RoleRun, compensation: Compensation, omitted: Collection[str] = ()) -> Digests:
     """Of its variables. An object of the process has an empty one, because its changes are not the role's."""
     residents = Residents(run, compensation.function)
 
     def is_resident(value: object) -> bool:
         return mutations.is_followed(value) and bool(residents.variable(value) or residents.is_loaded(value))
 
-    return {name: "" if is_resident(value) else variables.digest(value) for name, value in variables.of(compensation).items()}
+    return {name: "" if is_resident(value) else variables.digest(value) for name, value in variables.of(compensation).items() if name not in omitted}
 
 
 def check(run: RoleRun, pending: Sequence[Readings]) -> None:
