@@ -146,8 +146,12 @@ async fn a_search_finds_only_the_runs_and_possible_descendants_of_an_id() {
         control(&client, id, v1::AppAction::Terminate).await;
     }
     // An erasure makes the node write its history to the disk, where only the index finds it.
-    let labels = [("tenant".to_owned(), "none".to_owned())].into();
-    assert!(client.erase(v1::AppEraseRequest { labels, ..Default::default() }).await.expect("erased").confirmed);
+    // Without an agent, no blob store can confirm it.
+    let address = format!("http://{}", cluster.endpoint(1));
+    let node = v1::cluster_client::ClusterClient::connect(address).await.expect("connected");
+    node.clone().erase_sessions(v1::EraseSessionsRequest::default()).await.expect("erased");
+    let confirm = async || node.clone().confirm_erasure(v1::ConfirmErasureRequest::default()).await.ok();
+    wait_until("the erasure", async || confirm().await.filter(|reply| reply.get_ref().pending_nodes.is_empty())).await;
     cluster.kill(1);
     cluster.restart(1);
     check().await;
