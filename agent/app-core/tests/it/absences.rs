@@ -211,7 +211,7 @@ impl World {
             16 => agent.engine.set_draining(false),
             17 | 18 => self.release(),
             19 => {
-                assert_eq!(StateMachine::restore(&self.cluster.machine.snapshot()).as_ref(), Ok(&self.cluster.machine))
+                assert_eq!(StateMachine::restore(&self.cluster.machine.snapshot()).as_ref(), Ok(&self.cluster.machine));
             }
             _ => {}
         }
