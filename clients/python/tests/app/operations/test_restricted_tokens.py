@@ -154,7 +154,7 @@ def routes(address, target):
             if not path.startswith("/api/v1")
             else "?or_paused=true" * path.endswith("/result")
         )
-        url = f"http://{address}{path.format(**values)}{query}"
+        url = f"http://{address}{path.format(**{'limit': 'none', **values})}{query}"
 
         def call(token, method=method, url=url, body=body):
             headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
