@@ -45,6 +45,7 @@ class Target:
             "app": "vault",
             "agent": "agent",
             "schedule": "none",
+            "limit": "none",
         }
         steps = {
             "role": "clerk",
