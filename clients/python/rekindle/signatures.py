@@ -93,6 +93,7 @@ class StartOptions(SessionOptions, total=False):
     """The keywords of `Client.start`."""
 
     id: object
+    version: str | Mapping[str, str] | None
     delay: Duration | datetime | None
     signal: tuple[str, Any] | str | None
     reuse: Literal["finished", "existing"] | None
