@@ -40,7 +40,7 @@ pub(crate) struct AppHub {
     pub(crate) abandoned_waits: Mutex<BTreeSet<Generation>>,
 }
 
-/// The changes for one agent that its stream has not read yet. The size is bounded by the number of the agent's sessions.
+/// The changes for one agent that its stream has not read yet. The size is bounded by the number of sessions.
 #[derive(Default)]
 pub(crate) struct Mailbox {
     changes: Mutex<Changes>,
@@ -75,6 +75,9 @@ impl Offer {
 pub(crate) struct Changes {
     pub(crate) sessions: BTreeSet<Generation>,
     pub(crate) revisions: bool,
+    /// Any agent may have kept the instances of these sessions.
+    pub(crate) terminated: Vec<Generation>,
+    pub(crate) has_erasure: bool,
     pub(crate) trials: Vec<ToAgent>,
 }
 
@@ -142,6 +145,9 @@ impl AppHub {
     pub(super) fn deliver(&self, index: u64, apps: &Apps, effects: Vec<AppEffect>, finished: impl Fn(&Summary)) {
         // An erasure or a resolution replaces the summary of a session that was counted when it ended.
         let mut has_ended = false;
+        if apps.history().last_erasure() == index {
+            self.tell_all(|changes| changes.has_erasure = true);
+        }
         for effect in effects {
             match effect {
                 AppEffect::Direct { host, session } => {
@@ -150,7 +156,7 @@ impl AppHub {
                     }
                 }
                 AppEffect::RevisionsChanged => {
-                    lock(&self.hosts).values().for_each(|mailbox| mailbox.change(|changes| changes.revisions = true));
+                    self.tell_all(|changes| changes.revisions = true);
                     // A deleted revision may have had its bundle in the blob store.
                     self.stores.deletions.send_replace(());
                 }
@@ -171,6 +177,9 @@ impl AppHub {
                 }
                 AppEffect::Event(event) => {
                     has_ended |= matches!(event.kind, Kind::Ended { .. });
+                    if matches!(event.kind, Kind::Ended { status: Status::Terminated, .. }) {
+                        self.tell_all(|changes| changes.terminated.push(event.generation));
+                    }
                     // The ancestors name a paused descendant.
                     if matches!(event.kind, Kind::Paused { .. } | Kind::Continued)
                         && let Some(session) = apps.session(event.generation)
@@ -200,6 +209,10 @@ impl AppHub {
                 }
             }
         }
+    }
+
+    fn tell_all(&self, change: impl Fn(&mut Changes)) {
+        lock(&self.hosts).values().for_each(|mailbox| mailbox.change(&change));
     }
 
     /// Called after installing a snapshot that ends at `entry`. `obsolete` deletes the records that only the old state had.

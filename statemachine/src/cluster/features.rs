@@ -165,6 +165,8 @@ pub enum Feature {
     LimitOverrides,
     /// A session runs while one of its services has no workers, until it needs that service.
     AbsentRoles,
+    /// An agent can keep the instances of an evicted session, because the leader announces terminations and erasures to all agents.
+    Parking,
     /// The commands of several stopping sessions can share an entry.
     Batches,
     /// An operator can ask the roles of an app session for checkpoints.
@@ -238,6 +240,7 @@ impl Feature {
             | Feature::SeveralLimits
             | Feature::LimitOverrides
             | Feature::AbsentRoles
+            | Feature::Parking
             | Feature::Batches
             | Feature::CheckpointRequests
             | Feature::Releases

@@ -1,9 +1,10 @@
 //! Keeps recently evicted sessions that are expensive to replay, with their idle instances, while a memory budget allows.
 //!
 //! A chat waits for a person between its turns, and would otherwise replay its whole history for each. Parking is only a cache: the
-//! cluster does not know of it, and a parked instance belongs to no pool, so it delays no drain and its loss is no failure.
+//! cluster does not know of it, and a parked instance belongs to no pool, so it delays no drain and its loss is no failure. The leader
+//! announces terminations and erasures to all agents, so that no worker keeps what those have ended.
 //!
-//! Invariant: a parked instance gets no frame but `abort`, and is aborted if it sends one.
+//! Invariant: a parked instance gets no frame but `abort`, and is aborted if it sends any but `idle`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::revision::{DEFAULT_EVICT_AFTER_MS, RevisionSpec};
+use rekindle_statemachine::features::{Feature, Level};
 use rekindle_statemachine::ids::{EntryTime, Generation};
 use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 
@@ -62,11 +64,12 @@ struct Parked {
 
 impl Parking {
     /// The size from which a session of this revision is parked.
-    pub(super) fn threshold(&self, spec: &RevisionSpec) -> Option<usize> {
+    pub(super) fn threshold(&self, spec: &RevisionSpec, level: Level) -> Option<usize> {
+        level.has(Feature::Parking).then_some(())?;
         let limits = self.limits.filter(|limits| spec.evict_after_ms == Some(limits.evict_after_ms))?;
         // The eviction of these also stores checkpoints or messages, or frees other agents and resources.
         let releases_more = spec.has_nondeterministic_role()
-            || spec.has_several_services()
+            || spec.spans_services()
             || spec.spread.is_some()
             || spec.roles.iter().any(|role| !role.resources.is_empty() || role.replicas.is_some());
         (!releases_more).then_some(limits.min_bytes)
@@ -162,7 +165,7 @@ pub(super) fn trim(host: &mut Host, now: EntryTime) {
     }
 }
 
-fn discard(host: &mut Host, session: Generation) {
+pub(super) fn discard(host: &mut Host, session: Generation) {
     if let Some(parked) = host.parking.take(session) {
         abort(host, &parked.instances);
     }

@@ -20,7 +20,9 @@ impl Session {
     /// Handles a frame from a role's current instance, other than `failed` and `aborted`.
     pub(crate) fn accept(&mut self, id: RoleId, header: FromWorker, body: Bytes, now: EntryTime) {
         self.env.now = now;
-        self.residence.give_up_instances();
+        if !matches!(header, FromWorker::Idle { .. }) {
+            self.residence.give_up_instances();
+        }
         let Some(role) = &mut self.slots[id.index()].role else { return };
         if let FromWorker::Complete { failure: Some(Miss { delay_ms: Some(delay_ms), .. }), .. } = header {
             role.retry_at = role.retry_at.max(EntryTime(now.0 + delay_ms.min(MAX_DELAY_MS)));

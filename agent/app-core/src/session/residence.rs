@@ -26,6 +26,7 @@ use crate::supervisor::{Checkpointer, Lifecycle, Slot, Stores, awaits_worker, br
 const MAX_ABSENCE_DELAY_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Residence {
     pub(super) stage: Stage,
     /// Since when every role has been waiting for a timer or a signal.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rekindle_app_core::{Effect, Engine, ProcessId};
+use rekindle_app_core::{Effect, Engine, ParkingLimits, ProcessId};
 use rekindle_statemachine::apps::absence::Outages;
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::{Assignment, StreamEvent, ToAgent, ToLeader, relocation_directive};
@@ -38,6 +38,9 @@ pub(crate) struct Agent<W> {
     pub(crate) disconnecting: Option<Vec<ProcessId>>,
     /// Those that the leader has sent last on this stream.
     pub(crate) outages: Option<Outages>,
+    pub(crate) parking: Option<ParkingLimits>,
+    /// The number of instances that it has started, also before its restarts.
+    pub(crate) starts: usize,
     /// When the engine has to be polled again.
     pub(crate) deadline: Option<EntryTime>,
     pub(crate) to_leader: VecDeque<Report>,
@@ -58,6 +61,8 @@ impl<W: Workers> Agent<W> {
             delegated: None,
             disconnecting: None,
             outages: None,
+            parking: None,
+            starts: 0,
             deadline: None,
             to_leader,
             vacated,
@@ -68,7 +73,18 @@ impl<W: Workers> Agent<W> {
     /// Restarts the agent, which loses its in-memory state and its workers.
     pub(crate) fn restart(&mut self, cluster: &mut Cluster) {
         let delegated = self.delegated.as_ref().map(|_| Vec::new());
-        *self = Agent { delegated, ..Agent::new(cluster.register(&self.host.agent.0, self.host.instance.0 + 1)) };
+        let parking = self.parking;
+        let host = cluster.register(&self.host.agent.0, self.host.instance.0 + 1);
+        *self = Agent { delegated, starts: self.starts, ..Agent::new(host) };
+        if let Some(limits) = parking {
+            self.park(limits);
+        }
+    }
+
+    /// Lets a new agent keep the instances of evicted sessions.
+    pub(crate) fn park(&mut self, limits: ParkingLimits) {
+        self.parking = Some(limits);
+        self.engine = Engine::default().with_parking(limits);
     }
 
     /// The stream breaks, and a new one starts.
@@ -155,7 +171,10 @@ impl<W: Workers> Agent<W> {
                     );
                 }
                 Effect::Kill(process) => killed.push(process),
-                Effect::Write(process, frame) => self.workers.write(process, frame),
+                Effect::Write(process, frame) => {
+                    self.starts += usize::from(matches!(frame.header, ToWorker::Start { .. }));
+                    self.workers.write(process, frame);
+                }
                 Effect::SendToLeader(ToLeader::Report(report)) => self.to_leader.push_back(report),
                 Effect::SendToLeader(ToLeader::Delegation(id, stage)) => self.requests.push_back((id, stage)),
                 Effect::SendToLeader(ToLeader::Vacated(session)) => self.vacated.push_back(session),

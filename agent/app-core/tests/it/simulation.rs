@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
-use rekindle_app_core::ProcessId;
+use rekindle_app_core::{ParkingLimits, ProcessId};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
@@ -347,10 +347,10 @@ fn run(seed: u64, spec: &RevisionSpec) -> Result<Vec<Status>, String> {
 
 /// Returns how each session has ended, and the causes of all recoveries.
 pub(crate) fn simulate(seed: u64, spec: &RevisionSpec) -> Result<(Vec<Status>, Vec<String>), String> {
-    finish(World::new(seed, spec))
+    finish(&mut World::new(seed, spec))
 }
 
-fn finish(mut world: World) -> Result<(Vec<Status>, Vec<String>), String> {
+fn finish(world: &mut World) -> Result<(Vec<Status>, Vec<String>), String> {
     for step in 0..STEPS {
         world.step(step < FAULTY_STEPS);
         if let Some(complaint) = world.outside.complaints.pop() {
@@ -394,6 +394,32 @@ fn orders_are_charged_once_or_compensated_while_services_stop_and_start() {
     }
 }
 
+/// Returns how many instances were started.
+fn run_with_parking(seed: u64, budget_bytes: usize) -> usize {
+    let evict_after_ms = 0;
+    let mut spec = RevisionSpec { evict_after_ms: Some(evict_after_ms), ..world::spec() };
+    if seed.is_multiple_of(3) {
+        spec.limits.insert(LIMIT.to_owned(), Limit { rate: None, concurrent: Some(1) });
+    }
+    let mut world = World::new(seed, &spec);
+    let limits = ParkingLimits { evict_after_ms, min_bytes: 0, budget_bytes, time_ms: 2_000 };
+    world.agents.iter_mut().for_each(|agent| agent.park(limits));
+    finish(&mut world).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    world.agents.iter().map(|agent| agent.starts).sum()
+}
+
+#[test]
+fn parked_instances_continue_rightly_whatever_fails() {
+    for seed in seeds(30, 300) {
+        // The smaller budget holds two sessions.
+        run_with_parking(seed, if seed.is_multiple_of(2) { 16 << 10 } else { 1 << 20 });
+    }
+    let starts = |budget_bytes| (0..20).map(|seed| run_with_parking(seed, budget_bytes)).sum::<usize>();
+    let with_parking = starts(1 << 20);
+    let without = starts(0);
+    assert!(with_parking < without * 95 / 100, "{with_parking} instances with parking, and {without} without");
+}
+
 /// A leaked permit would keep the other sessions from finishing.
 #[test]
 fn limited_steps_run_one_at_a_time_whatever_fails() {
@@ -422,7 +448,7 @@ fn several_limits_hold_while_their_values_change_whatever_fails() {
 fn run_with_offers(seed: u64, has_drift: bool) -> Result<bool, String> {
     let mut world = World::new(seed, &world::spec());
     (world.outside.offer, world.has_drift) = (Some(0), has_drift);
-    finish(world).map(|(_, causes)| causes.iter().any(|cause| cause.contains("it publishes")))
+    finish(&mut world).map(|(_, causes)| causes.iter().any(|cause| cause.contains("it publishes")))
 }
 
 #[test]

@@ -122,12 +122,12 @@ impl AgentStream {
         self.send_time().await?;
         self.send_outages().await?;
         let sessions: BTreeSet<Generation> = self.service.replica.state().app_index().involving(&self.host).collect();
-        self.direct(Changes { sessions: sessions.clone(), revisions: true, trials: Vec::new() }).await?;
+        self.direct(Changes { sessions: sessions.clone(), revisions: true, ..Changes::default() }).await?;
         self.send(&[ToAgent::Synchronized(sessions)]).await?;
         let apps = self.service.replica.state().apps().clone();
         let sessions = apps.remnants().filter(|(_, host)| **host == self.host).map(|(session, _)| session).collect();
         drop(apps);
-        self.direct(Changes { sessions, revisions: false, trials: Vec::new() }).await?;
+        self.direct(Changes { sessions, ..Changes::default() }).await?;
         let (mut assembler, mut proposals, mailbox) =
             (Assembler::default(), FuturesUnordered::new(), Arc::clone(&self.mailbox));
         let mut token_checks = interval(TOKEN_CHECK_INTERVAL);
@@ -244,6 +244,14 @@ impl AgentStream {
             let drafts = self.directives.draft(self.service.replica.state().apps(), batch);
             let directives = self.directives.complete(drafts);
             self.send(&directives).await?;
+        }
+        let level = self.service.replica.state().level();
+        if level.has(Feature::Parking) {
+            let ended = changes.terminated.into_iter().map(Some).chain(changes.has_erasure.then_some(None));
+            let directives: Vec<_> = ended.map(ToAgent::DiscardParked).collect();
+            for batch in directives.chunks(BATCH) {
+                self.send(batch).await?;
+            }
         }
         for batch in changes.trials.chunks(BATCH) {
             self.send(batch).await?;

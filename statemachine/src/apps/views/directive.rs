@@ -74,6 +74,8 @@ pub enum ToAgent {
     Pin(Generation, Box<Pin>),
     /// From level 12. Begins each stream, and follows each change.
     Outages(Outages),
+    /// From level 12. The agent ends the instances that it has kept of this evicted session, or with `None` of all.
+    DiscardParked(Option<Generation>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,8 +23,8 @@ use super::late::Undoings;
 use super::parking::{self, ParkingLimits};
 use super::spread::Spread;
 use super::{
-    Effect, ProcessId, copies, editions, handover, inheritance, leases, outages, outputs, places, remote,
-    stalls, stragglers, takeovers,
+    Effect, ProcessId, copies, editions, handover, inheritance, leases, outages, outputs, places, remote, stalls,
+    stragglers, takeovers,
 };
 use crate::journal::Violation;
 use crate::session::{Output, Session};
@@ -97,6 +97,8 @@ impl Engine {
             ToAgent::Time(time) => self.catch_up(time.0.saturating_sub(now.0)),
             ToAgent::Vacate(session) => self.host.remnants.await_end(session),
             ToAgent::Outages(outages) => outages::follow(&mut self.host, outages),
+            ToAgent::DiscardParked(Some(session)) => parking::discard(&mut self.host, session),
+            ToAgent::DiscardParked(None) => parking::clear(&mut self.host, |_| true),
             ToAgent::Trial(assignment) => self.begin_trial(*assignment, now),
             ToAgent::Notify { session, epoch, notices } => self.notify((session, epoch), notices, now),
             ToAgent::Relocate { session, epoch, relocations } => {
@@ -122,6 +124,8 @@ impl Engine {
                 for generation in others {
                     self.remove(generation, now);
                 }
+                // The broken stream may have lost the notice of a termination or an erasure.
+                parking::clear(&mut self.host, |_| true);
                 let Host { sessions, effects, .. } = &mut self.host;
                 effects.push(Effect::SendToLeader(ToLeader::Draining(self.draining)));
                 let unanswered = sessions.values().filter_map(|hosted| hosted.session.report_in_flight());
@@ -141,7 +145,7 @@ impl Engine {
 
     /// A repeated assignment only updates the notices.
     fn assign(&mut self, assignment: Assignment, now: EntryTime) {
-        let Assignment { generation, epoch, revision, .. } = assignment;
+        let Assignment { generation, epoch, revision, level, .. } = assignment;
         if self.host.sessions.get(&generation).is_some_and(|hosted| hosted.epoch >= epoch) {
             if let Some(rewind) = assignment.rollbacks.and_then(|rollbacks| rollbacks.request) {
                 self.change(generation, epoch, |session| session.rewind(rewind));
@@ -170,7 +174,7 @@ impl Engine {
         if self.has_blob_store {
             session.use_blob_store();
         }
-        if let Some(bytes) = self.host.parking.threshold(&spec) {
+        if let Some(bytes) = self.host.parking.threshold(&spec, level) {
             session.park_from(bytes);
         }
         if self.draining {
@@ -273,7 +277,9 @@ impl Engine {
             return;
         }
         let Frame { instance, mut header, body } = frame;
-        parking::disturb(&mut self.host, process, instance);
+        if !matches!(header, FromWorker::Idle { .. }) {
+            parking::disturb(&mut self.host, process, instance);
+        }
         if let Some(header) = header.split_off_undone() {
             self.accept(process, Frame { instance, header, body: body.clone() }, now);
         }

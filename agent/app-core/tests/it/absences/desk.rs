@@ -47,7 +47,9 @@ fn program(role: &str, ticket: u64, answers: &[u64]) -> Vec<Action> {
     use Action::{Receive, Return, Send, Sleep, Step};
     let answer = |at: usize| answers.get(at).copied().unwrap_or_default();
     match (role, needs_billing(ticket)) {
-        ("triage", false) => vec![Step("read", ticket), Sleep, Send("notify", "answer", answer(0)), Sleep, Return(answer(0))],
+        ("triage", false) => {
+            vec![Step("read", ticket), Sleep, Send("notify", "answer", answer(0)), Sleep, Return(answer(0))]
+        }
         ("triage", true) => vec![
             Step("read", ticket),
             Send("notify", "hold", answer(0)),
@@ -57,7 +59,9 @@ fn program(role: &str, ticket: u64, answers: &[u64]) -> Vec<Action> {
             Send("notify", "outcome", answer(1)),
             Return(answer(1)),
         ],
-        ("billing", _) => vec![Receive, Sleep, Step("pay", receipt(answer(0))), Send("triage", "refunded", answer(2)), Return(0)],
+        ("billing", _) => {
+            vec![Receive, Sleep, Step("pay", receipt(answer(0))), Send("triage", "refunded", answer(2)), Return(0)]
+        }
         (_, false) => vec![Receive, Step("mail", answer(0)), Return(0)],
         (_, true) => vec![Receive, Receive, Sleep, Step("mail", answer(1)), Return(0)],
     }
@@ -101,7 +105,10 @@ impl Instance {
             ToWorker::Run { request, .. } => {
                 let Action::Step(name, result) = self.program()[self.begun - 1] else { panic!("no step waits") };
                 effects.insert((self.ticket, name, result));
-                return self.emit(json!({"type": "complete", "request": request, "outcome": "ok", "content_type": JSON}), result);
+                return self.emit(
+                    json!({"type": "complete", "request": request, "outcome": "ok", "content_type": JSON}),
+                    result,
+                );
             }
             ToWorker::Message { .. } | ToWorker::Result { .. } | ToWorker::Fired { .. } => {
                 self.answers.push(serde_json::from_slice(&body).unwrap_or(LATE));
@@ -136,7 +143,9 @@ impl Instance {
                     "type": "step", "request": request, "key": format!("0/{name}/1"), "name": name, "attempt": 1, "begin": false,
                     "call": {"digest": name, "request": name, "idempotent": true},
                 }),
-                Action::Sleep => json!({"type": "sleep", "request": request, "key": format!("0/sleep/{request}"), "ms": 300}),
+                Action::Sleep => {
+                    json!({"type": "sleep", "request": request, "key": format!("0/sleep/{request}"), "ms": 300})
+                }
                 Action::Receive => json!({"type": "receive", "request": request}),
             };
             return self.emit(header, 0);

@@ -103,6 +103,28 @@ def test_a_cancellation_reaches_the_parked_role(cluster):
     assert (chat.runs, chat.ends) == ([handle.id], [handle.id])
 
 
+def test_a_termination_ends_the_parked_role(cluster):
+    chat = Chat()
+    with chat.app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(chat.flow, signal=("say", LONG))
+        until(lambda: handle.status().status == "waiting" and handle.query() == 1)
+        handle.terminate()
+        until(lambda: chat.ends == [handle.id])
+
+
+def test_an_erasure_ends_all_parked_roles(cluster):
+    """The erased session may have finished on another agent than the one that has kept its instance."""
+    chat = Chat()
+    with chat.app.serve(endpoints=cluster.endpoints) as client:
+        finished = client.start(chat.flow, signal=("say", "bye"), labels={"chat": chat.app.name})
+        finished.result(TIMEOUT)
+        handle = client.start(chat.flow, signal=("say", LONG))
+        until(lambda: handle.status().status == "waiting" and handle.query() == 1)
+        client.erase(labels={"chat": chat.app.name})
+        until(lambda: handle.id in chat.ends)
+        assert finish(handle) == [LONG.upper()]
+
+
 def test_a_worker_stops_without_disturbing_its_parked_sessions(cluster):
     chat = Chat()
     with chat.app.serve(endpoints=cluster.endpoints) as client:
