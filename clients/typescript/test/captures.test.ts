@@ -158,7 +158,7 @@ test("a step may change the fields that a client declares, and the pause for ano
       return ctx.step("log in", () => api.logIn(key));
     });
   assert.equal(resultOf(await logIn("")), true);
-  assert.match(only(await logIn("sk-0123456789abcdefgh"), "failed").error, /`key` was '', and is '\*\*\*'/);
+  assert.match(only(await logIn("private-token"), "failed").error, /`key` was a string of 0 characters, and is a string of 13 characters\)/);
 });
 
 /** The frames after the first step, in the first run and in a replay. */
@@ -216,7 +216,7 @@ test("a generator that a step has left half read stops the role that uses it aga
   }
   const inLoop = await afterStep(async () => {
     const rows = take([1, 2, 3].values(), 3);
-    for (const _ of rows) await peek(rows);
+    while (!rows.next().done) await peek(rows);
   });
   assert.match(only(inLoop, "failed").error, /changed the role's variable `items`/);
 });

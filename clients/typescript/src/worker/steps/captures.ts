@@ -191,7 +191,7 @@ export class Captures {
   }
 }
 
-/** Describes the first of the watched parts that differs. */
+/** Describes the first of the watched parts that differs. It shows no string, because a client's token is one. */
 function difference(variable: string, before: readonly unknown[], after: readonly unknown[]): string | undefined {
   let at = 0;
   while (at < before.length && Object.is(before[at], after[at]) && Object.is(before[at + 1], after[at + 1])) at += 2;
@@ -199,7 +199,9 @@ function difference(variable: string, before: readonly unknown[], after: readonl
   const key = (after.length < before.length ? before : after)[at];
   const show = (parts: readonly unknown[]): string => {
     if (at >= parts.length || !Object.is(parts[at], key)) return "unset";
-    return parts[at + 1] === NESTED ? "an object" : preview([parts[at + 1]]);
+    const value = parts[at + 1];
+    if (typeof value === "string") return `a string of ${value.length} characters`;
+    return value === NESTED ? "an object" : preview([value]);
   };
   return `\`${at === 0 ? variable : typeof key === "string" ? key : preview([key])}\` was ${show(before)}, and is ${show(after)}`;
 }
