@@ -20,7 +20,7 @@ from .. import undo
 from ..replay import decoding
 from ..replay.run import RoleRun
 from ..transport import Header
-from ..values import mutations
+from ..values import change_records
 from . import snapshots
 from .packing import OMITTED, Packed, fits, pack, pack_storable
 
@@ -70,8 +70,8 @@ class Compensation(NamedTuple):
     def adopt(cls, header: Header, outcome: Body) -> Compensation:
         """Returns the compensation that the outcome in an `adopt` frame describes."""
         content_type, body, description = undo.detach(header["content_type"], outcome)
-        if content_type == mutations.CONTENT_TYPE:
-            content_type, body, *_ = mutations.unwrap(body)
+        if content_type == change_records.CONTENT_TYPE:
+            content_type, body, *_ = change_records.unwrap(body)
         function, arguments, keywords = undo.decode(description)
         key = header["key"].rpartition("/")[0]
         return cls(key, header["name"], function, arguments, header["order"], content_type, bytes(body), keywords)

@@ -21,7 +21,7 @@ from ..transport import Header, real_time
 from ..transport.grant import Grant
 from ..transport.holdback import REJOIN
 from ..transport.introspection import Answer
-from ..values import leaves, mutations, previews
+from ..values import change_records, leaves, mutations, previews
 from ..values.fingerprint import fingerprint
 from . import generators, hedging, holds, intents, readings, signatures, variables
 from .ahead import Early, Forecast
@@ -46,7 +46,7 @@ class StepTable:
         """The errors that steps have raised since the stop, with the steps' names."""
         self.compensations: list[readings.Readings] = []
         self.repeated_changes: dict[int, int] = {}
-        """See `mutations.repeat`."""
+        """See `change_records.repeat`."""
         self.half_read: dict[int, generators.HalfRead] = {}
         """By the generator's id."""
         self.has_new_outcome = False
@@ -117,7 +117,7 @@ class Step:
     # Few steps have them.
     _retry_watch: hedging.RetryWatch | None = None
     _generators: tuple[tuple[Any, bool], ...] = ()
-    """From `mutations.half_read`. Its own retries may go on reading them."""
+    """From `change_records.half_read`. Its own retries may go on reading them."""
 
     def __init__(self, table: StepTable, call: Call, caller: FrameType | None = None) -> None:
         if table.half_read:
@@ -393,14 +393,14 @@ class Step:
         may_continue = True
         if ";" in content_type:
             content_type, body, description = undo.detach(content_type, body)
-        if content_type == mutations.CONTENT_TYPE:
-            content_type, body, changes, is_shared = mutations.unwrap(body)
+        if content_type == change_records.CONTENT_TYPE:
+            content_type, body, changes, is_shared = change_records.unwrap(body)
             if call.compensates is None:
                 may_continue = self._repeat(changes, is_shared, is_replayed)
             elif is_replayed and header["outcome"] == "ok":
                 # After a restore, a compensation may have copies of the objects that it changed.
                 with contextlib.suppress(mutations.Unrepeatable):
-                    mutations.repeat(call.roots(), changes, is_shared, self._table.repeated_changes)
+                    change_records.repeat(call.roots(), changes, is_shared, self._table.repeated_changes)
         self._in_doubt = header["outcome"] == "unknown"
         if header["outcome"] == "ok":
             if call.compensation is not None:
@@ -439,15 +439,15 @@ class Step:
         """Makes the step's changes to its objects again, or checks that a replay can. Returns whether the role may go on."""
         call, run = self.call, self.call.run
         try:
-            self._generators += tuple(mutations.half_read(call.roots(), changes, is_replayed))
-            if is_replayed and not mutations.repeat(call.roots(), changes, is_shared, self._table.repeated_changes):
+            self._generators += tuple(change_records.half_read(call.roots(), changes, is_replayed))
+            if is_replayed and not change_records.repeat(call.roots(), changes, is_shared, self._table.repeated_changes):
                 run.warn_of_replay(
                     f"change/{crc32(call.name.encode(errors='replace')):x}",
                     f"{call.place}: step `{call.name}` changed an object that holds a connection, and a replay does not "
                     "repeat that change; tell the class's data from its connection with `@rekindle.connection_state`",
                 )
             is_checked = run.rules.checks_changes and not is_replayed
-            mutations.check([change for change in changes if is_checked or not change.path], is_shared)
+            change_records.check([change for change in changes if is_checked or not change.path], is_shared)
         except mutations.Unrepeatable:
             if run.memos.get(consent := f"unrepeated/{call.name}") is None:
                 if run.start.get("stopping") and not run.link.is_cancelled and run.recorded.answers <= 1:

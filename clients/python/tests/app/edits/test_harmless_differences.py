@@ -9,7 +9,7 @@ from helpers.releases import edit
 
 from rekindle import codecs
 from rekindle.codecs import exact
-from rekindle.worker.values import mutations
+from rekindle.worker.values import change_records, mutations
 from tools.cluster import TIMEOUT
 
 Outcome = Callable[..., tuple[Any, list[str]]]
@@ -139,8 +139,8 @@ def test_a_change_goes_to_the_field_with_its_name(fields: str, is_shared: bool) 
     old, new = make(["open", "done"]), make(fields.split())
     watch = mutations.watch((print, None, old), [])
     old.done.append("tea")
-    _, body = codecs.join(mutations.wrap(exact.encode(None), watch.changes(is_shared), is_shared))
-    mutations.repeat((print, None, new), mutations.unwrap(body)[2], is_shared, {})
+    _, body = codecs.join(change_records.wrap(exact.encode(None), watch.changes(is_shared), is_shared))
+    change_records.repeat((print, None, new), change_records.unwrap(body)[2], is_shared, {})
     assert vars(new) == {name: ["tea"] * (name == "done") for name in fields.split()}
     # This is how release 0.4.0 reads the record.
     _, _, (change,), _ = exact.decode(exact.EXACT, body.partition(b"\n")[2])

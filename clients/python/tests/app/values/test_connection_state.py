@@ -12,7 +12,7 @@ import rekindle
 from rekindle import codecs, testing
 from rekindle.codecs import exact
 from rekindle.worker.transport.link import Link
-from rekindle.worker.values import holders, mutations
+from rekindle.worker.values import change_records, holders, mutations
 from tools.cluster import TIMEOUT, until
 
 
@@ -57,11 +57,11 @@ class Pooled(Cart):
 def record(books, is_whole):
     watch = mutations.watch((books.book, None), [], record if is_whole else None)
     books.book("acme")
-    return codecs.join(mutations.wrap(exact.encode(None), watch.changes(False), False))[1]
+    return codecs.join(change_records.wrap(exact.encode(None), watch.changes(False), False))[1]
 
 
 def replay(body, books):
-    return mutations.repeat((books.book, None), mutations.unwrap(body)[2], False, {})
+    return change_records.repeat((books.book, None), change_records.unwrap(body)[2], False, {})
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 
 from rekindle import codecs
 from rekindle.codecs import exact
-from rekindle.worker.values import mutations
+from rekindle.worker.values import change_records, mutations
 
 
 def connect():
@@ -32,11 +32,11 @@ def record(owner, *others, **assigned):
     owner.total += 700
     owner.lines.append("tea")
     vars(owner).update(assigned)
-    return codecs.join(mutations.wrap(exact.encode(None), watch.changes(False), False))[1]
+    return codecs.join(change_records.wrap(exact.encode(None), watch.changes(False), False))[1]
 
 
 def replay(body, *arguments):
-    return mutations.repeat((print, None, *arguments), mutations.unwrap(body)[2], False, {})
+    return change_records.repeat((print, None, *arguments), change_records.unwrap(body)[2], False, {})
 
 
 @pytest.mark.parametrize(("cls", "token"), [(Account, None), (Bill, "receipt")])

@@ -18,7 +18,7 @@ import pytest
 import rekindle
 from rekindle import Context, codecs, testing
 from rekindle.codecs import envelope, exact
-from rekindle.worker.values import kinds, mutations
+from rekindle.worker.values import change_records, kinds, mutations
 
 T = TypeVar("T")
 ROWS = 40
@@ -142,7 +142,7 @@ def test_a_frame_that_an_earlier_release_has_digested_is_changed_again(monkeypat
         first.loc[7, "sku"] = "other"
         changes = watch.changes(False)
     assert changes[0].after == kinds.outline([kinds.digest([first])]) != kinds.outline(kinds.ENCODED.read(first))
-    mutations.repeat((frame, None, second := frame()), changes, False, {})
+    change_records.repeat((frame, None, second := frame()), changes, False, {})
     assert second.equals(first)
 
 

@@ -21,7 +21,7 @@ from rekindle import codecs, editions
 from rekindle.codecs import exact
 from rekindle.worker.replay.memos import Memos
 from rekindle.worker.steps import signatures
-from rekindle.worker.values import digests, leaves, mutations
+from rekindle.worker.values import change_records, digests, leaves, mutations
 
 
 class Colour(enum.Enum):
@@ -152,8 +152,8 @@ def test_a_change_that_one_of_them_sees_is_seen_by_all() -> None:
         assert watch.changes(False) == [], seed
         random.choice(changes)()
         assert sign(copied(value)) == sign(value) != before, seed
-        record = codecs.join(mutations.wrap(exact.encode(None), watch.changes(False), False))[1]
-        assert mutations.repeat((pay, None, restored), mutations.unwrap(record)[2], False, {}), seed
+        record = codecs.join(change_records.wrap(exact.encode(None), watch.changes(False), False))[1]
+        assert change_records.repeat((pay, None, restored), change_records.unwrap(record)[2], False, {}), seed
         assert sign(restored) == sign(value), seed
 
 
@@ -183,7 +183,7 @@ def test_the_watch_sees_the_slots_of_a_plain_class() -> None:
     value, fresh = Plain(1), Plain(1)
     watch = mutations.watch((pay, None, value), [], sign)
     value.add()
-    assert mutations.repeat((pay, None, fresh), watch.changes(False), False, {})
+    assert change_records.repeat((pay, None, fresh), watch.changes(False), False, {})
     assert sign(fresh) == sign(Plain(2))
 
 
@@ -191,8 +191,8 @@ def repeated(value: Any, fresh: Any, change: Callable[[Any], object]) -> Any:
     """Returns `fresh` after the replay of a step that has changed `value`."""
     watch = mutations.watch((pay, None, value), [], sign)
     change(value)
-    record = codecs.join(mutations.wrap(exact.encode(None), watch.changes(False), False))[1]
-    mutations.repeat((pay, None, fresh), mutations.unwrap(record)[2], False, {})
+    record = codecs.join(change_records.wrap(exact.encode(None), watch.changes(False), False))[1]
+    change_records.repeat((pay, None, fresh), change_records.unwrap(record)[2], False, {})
     return fresh
 
 
@@ -227,7 +227,7 @@ def test_a_change_to_an_array_of_objects_is_found_in_the_first_run() -> None:
     assert watch.changes(False) == []
     array[0] = 2
     with pytest.raises(mutations.Unrepeatable):
-        mutations.check(watch.changes(False))
+        change_records.check(watch.changes(False))
 
 
 @pytest.mark.parametrize("slots", [True, False])
@@ -274,7 +274,7 @@ def test_a_field_that_a_step_has_set_counts_as_set_after_a_replay() -> None:
     value, fresh = cls(), cls()
     watch = mutations.watch((pay, None, value), [], sign)
     value.note = "gift"
-    mutations.repeat((pay, None, fresh), watch.changes(False), False, {})
+    change_records.repeat((pay, None, fresh), watch.changes(False), False, {})
     assert fresh.model_dump(exclude_unset=True) == {"note": "gift"}
 
 
