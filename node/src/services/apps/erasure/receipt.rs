@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::provenance::SCHEDULE_LABEL;
 
 use super::family::Family;
 
-const ALWAYS_OUT_OF_REACH: [&str; 8] = [
+const ALWAYS_OUT_OF_REACH: [&str; 9] = [
     "backups, session snapshots and exports, and the clusters and sessions that were started from those",
     "blob stores that no agent has had since the cluster reached feature level 11",
     "other sessions' copies of the signals that they exchanged with these",
@@ -17,6 +17,7 @@ const ALWAYS_OUT_OF_REACH: [&str; 8] = [
     "runs that were archived and then deleted or replaced, which stay in the blob store until their `keep` ends",
     "traces, the reasons in the audit log, the output of workers, and the sessions' ids",
     "the disks of removed nodes, snapshots of disks, and the blob store's older versions and directories of earlier clusters",
+    "the keys for which a limit has been set, until `rekindle app limit` removes their values",
     "your own database, and whatever else the steps wrote to",
 ];
 
