@@ -187,6 +187,7 @@ pub(crate) struct AppStart {
 
 /// `session list`
 #[derive(Args, Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct SessionFilter {
     /// Only sessions of this app, or of its workflow APP.WORKFLOW
     #[arg(long, value_name = "NAME")]

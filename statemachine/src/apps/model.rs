@@ -6,6 +6,7 @@ pub(crate) mod command;
 pub(crate) mod effect;
 pub(crate) mod interactions;
 pub(crate) mod journal;
+pub(crate) mod labels;
 pub mod limits;
 pub(crate) mod lineage;
 pub mod payload;
@@ -41,6 +42,7 @@ pub use self::journal::{
     LogLine, Message, Progress, Question, Recovery, Signal, StepOutcome, StopPoint, StoredMessage, Taken, Verdict,
     Withdrawal,
 };
+pub use self::labels::Labels;
 pub(crate) use self::lineage::EarlierCopy;
 pub use self::lineage::Original;
 pub use self::payload::{JSON, Payload, truncated};
@@ -63,7 +65,6 @@ pub use self::session::activity::{Activity, BranchSummary, Deaths, Log};
 pub use self::session::binding::{Binding, Choice, Floor, Pin};
 pub(crate) use self::session::flow::{BucketId, Deficit, FlowState, Remnant};
 pub use self::session::flow::{Debounce, Flow, SessionFlow};
-pub use self::session::labels::Labels;
 pub use self::session::lifecycle::{Lifecycle, Phase, Retry, Status};
 pub(crate) use self::session::lifecycle::{Pause, Stop};
 pub(crate) use self::session::offloaded::OffloadedSession;

@@ -225,11 +225,7 @@ fn queue(
                 is_protected: protected,
                 labels,
             };
-            if child.overrides_inheritance() && !env.rules.inheritance {
-                return Err(Violation::Frame(
-                    "the `labels` and `fair_key` of a child need feature level 12".to_owned(),
-                ));
-            }
+            check_inheritance(&child, env)?;
             // The request that is answered last registers the child, so that a replay does so for as long as it waits.
             let mut cause = Some(Cause::Child(Box::new(child), span));
             for (request, own) in waits.into_iter().flatten().rev() {
@@ -272,4 +268,11 @@ fn long_key() -> Violation {
 
 fn long_sizes() -> Violation {
     Violation::Frame(format!("the family names in the sizes of a child session exceed {} bytes", limits::KEY_BYTES))
+}
+
+fn check_inheritance(child: &ChildRequest, env: &Env) -> Result<(), Violation> {
+    if child.overrides_inheritance() && !env.rules.inheritance {
+        return Err(Violation::Frame("the `labels` and `fair_key` of a child need feature level 12".to_owned()));
+    }
+    Ok(())
 }

@@ -134,7 +134,7 @@ fn pass_event(track: &mut Track, env: &Env, Stores { channels, reporter, .. }: &
             channels.skip_send(track, network, transition).then_some(())?;
         }
         Event::Received { from, .. } => {
-            drop(channels.receive(track, network, channels.receivable(track, network, from)?))
+            drop(channels.receive(track, network, channels.receivable(track, network, from)?));
         }
         Event::Taken(taken) => branches::perform(track, env, reporter, channels, &taken),
         Event::Step(outcome) => _ = track.advance_clock(outcome.time),

@@ -106,19 +106,17 @@ impl Session {
             reshape: None,
             borders: Vec::new(),
         };
-        let seed = format!("{:032x}", u128::from_be_bytes(seed));
-        let (stable_keys, public_url) = (assignment.stable_keys, assignment.public_url);
         let identity = Identity {
             priority: assignment.priority,
             scheduled_at: assignment.scheduled_at,
             labels: assignment.labels,
             level: assignment.level,
-            seed,
+            seed: format!("{:032x}", u128::from_be_bytes(seed)),
             input,
             started,
             trace: assignment.trace,
-            stable_keys,
-            public_url,
+            stable_keys: assignment.stable_keys,
+            public_url: assignment.public_url,
         };
         let mut session = Session { identity, slots, env, stores, residence: Residence::default(), trial: None };
         absence::restore(&mut session.slots, &session.env, &mut session.stores, assignment.rests);

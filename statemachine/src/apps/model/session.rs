@@ -8,7 +8,7 @@ pub(crate) mod activity;
 pub(crate) mod binding;
 pub(crate) mod flow;
 pub(crate) mod holds;
-pub(crate) mod labels;
+mod labels;
 pub(crate) mod lifecycle;
 pub(crate) mod offloaded;
 mod packing;
@@ -27,10 +27,10 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
-use self::labels::LabelOrigins;
 use self::packing::PackedRollbacks;
 use self::past::{AnyPast, Past, PastChange};
 use self::placement::seats;
+use super::labels::LabelOrigins;
 use super::provenance::{Ancestor, Provenance};
 use super::{
     AppEffect, Binding, ChildRequest, Children, Event, Exchange, Journal, Lifecycle, LogLine, OutgoingSignals, Payload,

@@ -221,27 +221,7 @@ fn apply_record(
         Record::Fail { reason } => {
             session.lifecycle.stop.get_or_insert_with(|| Box::new(Stop::new(Status::Failed, reason.clone())));
         }
-        Record::Release(release) => {
-            effects.extend(
-                session.host().map(|host| AppEffect::Direct { host: host.clone(), session: session.generation }),
-            );
-            end_delegations(session, effects);
-            if let Release::Reshaped { number, border, leaving } = release
-                && session.lifecycle.stop.is_none()
-            {
-                reshaping::complete(session, spec, (*number, border), leaving);
-            }
-            // An operator's consent may be meant for the replay of a role that has had no worker yet.
-            let keeps_consent = session.placement.awaited.is_some() && matches!(release, Release::Evicted { .. });
-            if let Some(rollbacks) = session.past.rollbacks.as_mut().filter(|_| !keeps_consent) {
-                rollbacks.accepts_divergence = false;
-                rollbacks.all_replays().for_each(|replays| replays.may_reorder &= *release == Release::Moved);
-            }
-            session.lifecycle.phase = phase_after(session, release);
-            if matches!(release, Release::Paused { .. }) {
-                late_answers::explain_pause(session, spec);
-            }
-        }
+        Record::Release(release) => apply_release(session, spec, release, effects),
         Record::ChildTrace { id, context } if session.children.has_unstarted(id) => {
             session.traces.note_child(id, context);
         }
@@ -251,6 +231,26 @@ fn apply_record(
         | Record::OutgoingSignal(_)
         | Record::OutgoingSignalEnded(_) => {}
         Record::Finish { .. } => release_outputs(session, |_, _| true, effects),
+    }
+}
+
+fn apply_release(session: &mut AppSession, spec: &RevisionSpec, release: &Release, effects: &mut Vec<AppEffect>) {
+    effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: session.generation }));
+    end_delegations(session, effects);
+    if let Release::Reshaped { number, border, leaving } = release
+        && session.lifecycle.stop.is_none()
+    {
+        reshaping::complete(session, spec, (*number, border), leaving);
+    }
+    // An operator's consent may be meant for the replay of a role that has had no worker yet.
+    let keeps_consent = session.placement.awaited.is_some() && matches!(release, Release::Evicted { .. });
+    if let Some(rollbacks) = session.past.rollbacks.as_mut().filter(|_| !keeps_consent) {
+        rollbacks.accepts_divergence = false;
+        rollbacks.all_replays().for_each(|replays| replays.may_reorder &= *release == Release::Moved);
+    }
+    session.lifecycle.phase = phase_after(session, release);
+    if matches!(release, Release::Paused { .. }) {
+        late_answers::explain_pause(session, spec);
     }
 }
 

@@ -16,6 +16,9 @@ use crate::ids::{EntryTime, Generation};
 
 const UNFINISHED: [Status; 5] = [Status::Delayed, Status::Queued, Status::Running, Status::Waiting, Status::Paused];
 
+/// Sessions, with the highest priority first.
+type ByPriority = BTreeSet<(Reverse<i32>, Generation)>;
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct AppIndex {
     due: BTreeSet<(EntryTime, Generation)>,
@@ -25,7 +28,7 @@ pub struct AppIndex {
     unplaced: BTreeSet<Generation>,
     bound: BTreeMap<Binding, BTreeSet<Generation>>,
     /// By app and role, with their priorities.
-    awaiting: BTreeMap<(String, String), BTreeSet<(Reverse<i32>, Generation)>>,
+    awaiting: BTreeMap<(String, String), ByPriority>,
     sizing: BTreeSet<Generation>,
     /// By app and workflow.
     workflows: BTreeMap<String, BTreeMap<String, BTreeSet<Generation>>>,

@@ -8,6 +8,7 @@ use crate::cluster::leases::Host;
 use crate::ids::{EntryTime, Generation};
 
 /// The indexes see a session only through its keys, so an index whose keys are unchanged needs no update.
+#[expect(clippy::struct_excessive_bools, reason = "each is the key of another index")]
 pub(crate) struct Keys<'a> {
     pub(super) generation: Generation,
     pub(super) workflow: Cow<'a, str>,

@@ -156,8 +156,8 @@ impl Limited {
             }
             demand.key = bounded_key(&demand.key);
         }
-        let names: BTreeSet<_> = demands.iter().map(|demand| (&demand.name, &demand.key)).collect();
-        let group = BuildHasherDefault::<DefaultHasher>::default().hash_one(names);
+        let buckets: BTreeSet<_> = demands.iter().map(|demand| (&demand.name, &demand.key)).collect();
+        let group = BuildHasherDefault::<DefaultHasher>::default().hash_one(buckets);
         let limited = Limited { demands, group, backlog: None, is_requested: false };
         if limited.plain().is_none() && !env.rules.several_limits {
             return Err(Violation::Frame(

@@ -2,30 +2,13 @@
 //!
 //! Roles read only the labels at the start. A later one would be missing when a role first passes a line, and present in its replay.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 use super::AppSession;
 use super::past::AnyPast;
+use crate::apps::model::labels::Labels;
 use crate::apps::model::limits;
 use crate::apps::model::provenance::is_reserved_label;
-use crate::encoding::is_default;
-
-/// Values by name.
-pub type Labels = BTreeMap<String, String>;
-
-/// Only a child, a copy, or a session whose roles have set a label has these.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct LabelOrigins {
-    /// `None` while they are the present ones.
-    #[serde(skip_serializing_if = "is_default")]
-    at_start: Option<Labels>,
-    /// The names of the labels that neither its start nor one of its roles has set.
-    #[serde(skip_serializing_if = "is_default")]
-    inherited: BTreeSet<String>,
-}
 
 impl<P: AnyPast + ?Sized> AppSession<P> {
     /// Its present labels, without the cluster's own.
