@@ -1,4 +1,4 @@
-//! The in-memory state of a node: the applied state machine and what is derived from it.
+//! What a node keeps in memory: its copy of the state machine, its leadership, connected agents, streams, unwritten history and metrics.
 
 pub(crate) mod app_hub;
 pub(crate) mod app_metrics;

@@ -1,4 +1,4 @@
-//! `rekindle bench …`
+//! Declares the subcommands and arguments of `rekindle bench`.
 
 use std::path::PathBuf;
 

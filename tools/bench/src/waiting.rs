@@ -1,4 +1,4 @@
-//! `rekindle bench waiting`: restores a backup and adds copies of one of its waiting sessions, without workers.
+//! `rekindle bench waiting`: creates a data directory with many copies of a backup's waiting session, as the input of a benchmark.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,5 +1,5 @@
-//! A session's part in a [handover](crate::handover) to a new agent: records its roles' journal positions, and
-//! continues with the roles that have kept running elsewhere.
+//! Decides whether a role's instance that has outlived the session's previous agent can continue, and adopts or restarts it. It also
+//! records the journal positions that such a [handover](crate::handover) compares.
 
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{Restart, RestartKind};

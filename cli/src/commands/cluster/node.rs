@@ -1,4 +1,4 @@
-//! `rekindle node …`
+//! `rekindle node start`, `join` and `config`: validates the options, and runs a node with its web UI and metrics.
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -1,5 +1,5 @@
-//! Classifies the end of a step's attempt from what the worker reports: it has succeeded, it has failed, or it is *in doubt* because it may
-//! have acted without returning a result.
+//! Classifies a step's attempt as succeeded, failed or *in doubt*, and records in the ledger which steps may have acted without
+//! returning a result.
 
 use std::collections::BTreeSet;
 

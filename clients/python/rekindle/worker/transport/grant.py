@@ -1,4 +1,4 @@
-"""An attached worker's permission to run one attempt, which outlasts the connection that gave it."""
+"""Tracks when another worker may take over an attempt, and keeps its stream and outcome to send them again after a reconnection."""
 
 from __future__ import annotations
 
