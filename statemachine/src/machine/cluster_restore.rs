@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::apps::model::provenance::PAUSED_BY_RESTORE_LABEL;
 use crate::apps::model::{Action, AppCommand, AppEffect, ScheduleAction, ScheduleControl, SessionHead};
-use crate::apps::rules::lifecycle::{client_schedules, postponement};
+use crate::apps::rules::lifecycle::{postponement, schedule_states};
 use crate::apps::rules::operations;
 use crate::deployment::rules::pause;
 use crate::ids::{AgentId, NodeId, SessionSecret};
@@ -35,7 +35,7 @@ impl StateMachine {
                     ScheduleControl { app: name.clone(), schedule: schedule.clone(), action: ScheduleAction::Pause };
                 self.apply_to_apps(0, &AppCommand::Schedule(Box::new(control)))?;
                 if row.client.is_some() {
-                    let table = client_schedules::table(&mut self.state.apps, name).map_err(Rejection::App)?;
+                    let table = schedule_states::table(&mut self.state.apps, name).map_err(Rejection::App)?;
                     table.change(schedule, |row| row.is_paused_by_restore = true);
                 }
                 names.insert(if row.client.is_some() { "" } else { schedule.as_str() });

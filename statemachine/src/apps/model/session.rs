@@ -158,9 +158,21 @@ impl<P: AnyPast + ?Sized> AppSession<P> {
         self.provenance.as_ref()?.scheduled_at
     }
 
-    /// The time at which its tick is skipped, while no agent has got it yet.
+    /// The time at which its tick is skipped, while it has not begun to run.
     pub(crate) fn begin_by(&self) -> Option<EntryTime> {
-        self.provenance.as_ref().filter(|_| self.placement.epoch.0 == 0)?.begin_by
+        let time = self.provenance.as_ref()?.begin_by?;
+        (self.placement.epoch.0 == 0 || self.has_only_awaited_workers()).then_some(time)
+    }
+
+    /// Whether an agent has had it, but no role could do anything without a service that is down.
+    fn has_only_awaited_workers(&self) -> bool {
+        let mut roles = (0..).map(RoleId).take(self.past.role_count());
+        matches!(self.lifecycle.phase, Phase::Waiting | Phase::Ready)
+            && self.lifecycle.stop.is_none()
+            && self.placement.awaited.is_some()
+            && self.placement.evicted == Some(self.placement.epoch)
+            && self.children.unfinished.is_empty()
+            && roles.all(|role| self.past.position(role) == Some(0))
     }
 
     /// The next time at which the leader has to wake it.

@@ -16,7 +16,7 @@ mod renumbering;
 pub(crate) mod replication;
 pub mod reshaping;
 pub(crate) mod revisions;
-mod schedule_states;
+pub(crate) mod schedule_states;
 pub(crate) mod schedules;
 pub(crate) mod scheduling;
 pub(crate) mod starting;

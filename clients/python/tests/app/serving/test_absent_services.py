@@ -180,6 +180,18 @@ def test_only_the_sessions_that_need_the_service_wait_for_it(desk):
 
 
 @pytest.mark.slow
+def test_a_tick_that_only_waits_for_a_service_is_skipped_when_it_is_late(desk):
+    desk.cluster.stop("triage")
+    # By now the leader knows that the service is down, and assigns sessions without it.
+    first = desk.client.start("desk")
+    until(lambda: first.status().status == "waiting")
+    desk.client.schedules.set("desk", "sweep", "* * * * * *", max_late=2, overlap="allow")
+    skipped = until(lambda: list(desk.client.list(status="timed_out")))
+    assert "max_late" in skipped[0].reason
+    assert first.status().status == "waiting"
+
+
+@pytest.mark.slow
 def test_all_services_scale_from_zero(desk):
     for role in "triage", "notify", "billing":
         desk.cluster.stop(role)

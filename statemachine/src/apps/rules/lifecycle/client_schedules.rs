@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
+use super::schedule_states::table;
 use super::starting;
 use super::validation::check_schedule;
 use crate::apps::model::provenance::is_reserved_label;
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::revision::workflows::qualified;
-use crate::apps::model::{
-    ClientSchedule, Flow, REFERENCE, RevisionId, RevisionSpec, ScheduleRow, ScheduleTable, Start, limits,
-};
+use crate::apps::model::{ClientSchedule, Flow, REFERENCE, RevisionId, RevisionSpec, ScheduleRow, Start, limits};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::flow;
 use crate::apps::state::Apps;
@@ -62,10 +61,6 @@ pub(super) fn resume_restored(context: &mut ApplyContext<'_>, app: &str) -> Resu
         });
     }
     Ok(AppReply::Done)
-}
-
-pub(crate) fn table<'a>(apps: &'a mut Apps, app: &str) -> Result<&'a mut ScheduleTable, Refusal> {
-    apps.apps.get_mut(&app.to_owned()).map(|app| &mut app.schedules).ok_or_else(|| unknown_app(app))
 }
 
 /// The latest revision and its workflow, if a client's schedule can start that.
@@ -144,19 +139,6 @@ fn check_definition(client: &ClientSchedule) -> Result<(), Refusal> {
     let flow = Flow { key: key.clone(), ..Flow::default() };
     let start = Start { id: SessionId(name.clone()), labels: labels.clone(), flow, ..Start::default() };
     starting::check(&start, Feature::ClientSchedules.since()).and_then(|()| flow::check(&start))
-}
-
-/// Refuses new code that declares a schedule under the name of a client's.
-pub(super) fn check_deploy(apps: &Apps, spec: &RevisionSpec) -> Result<(), Refusal> {
-    let app = &spec.app;
-    let mut names = spec.schedules.iter().map(|schedule| &schedule.name);
-    match names.find(|name| apps.app(app).is_some_and(|it| it.schedules.is_of_client(name))) {
-        None => Ok(()),
-        Some(name) => Err(Refusal::Invalid(format!(
-            "the code declares schedule `{name}`, but a client has set one of that name\n\
-             hint: choose another name, or run `rekindle schedule delete {app} {name}`"
-        ))),
-    }
 }
 
 fn declares(spec: &RevisionSpec, name: &str) -> bool {

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{client_schedules, schedule_states};
+use super::schedule_states;
 use crate::apps::model::revision::unknown_app;
 use crate::apps::model::{App, AppEffect, Revision, RevisionId, RevisionSpec, Rollout, VersionRelease, limits};
 use crate::apps::rules::context::ApplyContext;
@@ -26,7 +26,7 @@ pub(crate) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -
         }
         return Ok(AppReply::Deployed { revision: number, created: false });
     }
-    client_schedules::check_deploy(context.state, spec)?;
+    schedule_states::check_deploy(context.state, spec)?;
     if context.state.revisions.len() >= limits::REVISIONS
         && let Some(oldest) = idle_versions(context, None).first()
     {

@@ -7,10 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::apps::model::revision::unknown_app;
 use crate::apps::model::{PAUSED, RevisionSpec, Schedule, ScheduleRow, ScheduleTable};
+use crate::apps::state::Apps;
 use crate::cluster::features::{Feature, Level};
 use crate::encoding::bytes;
 use crate::ids::EntryTime;
+use crate::reply::Refusal;
 
 /// What two schedules must have in common, from the most to the least: the workflow, the input and the times.
 const LIKENESSES: [[bool; 3]; 5] =
@@ -144,4 +147,21 @@ fn is_positional(name: &str) -> bool {
 fn is_like((one, its_workflow): Job<'_>, (other, workflow): Job<'_>, likeness: [bool; 3]) -> bool {
     let shared = [its_workflow == workflow, one.input == other.input, one.has_same_times(other)];
     likeness.into_iter().zip(shared).all(|(is_needed, is_shared)| is_shared || !is_needed)
+}
+
+pub(crate) fn table<'a>(apps: &'a mut Apps, app: &str) -> Result<&'a mut ScheduleTable, Refusal> {
+    apps.apps.get_mut(&app.to_owned()).map(|app| &mut app.schedules).ok_or_else(|| unknown_app(app))
+}
+
+/// Refuses new code that declares a schedule under the name of a client's.
+pub(super) fn check_deploy(apps: &Apps, spec: &RevisionSpec) -> Result<(), Refusal> {
+    let app = &spec.app;
+    let mut names = spec.schedules.iter().map(|schedule| &schedule.name);
+    match names.find(|name| apps.app(app).is_some_and(|it| it.schedules.is_of_client(name))) {
+        None => Ok(()),
+        Some(name) => Err(Refusal::Invalid(format!(
+            "the code declares schedule `{name}`, but a client has set one of that name\n\
+             hint: choose another name, or run `rekindle schedule delete {app} {name}`"
+        ))),
+    }
 }

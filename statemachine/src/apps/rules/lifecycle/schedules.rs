@@ -1,10 +1,9 @@
 //! Starts the sessions of schedules, and lets clients pause, resume and trigger a schedule.
 
-use super::scheduling::finish;
-use super::{client_schedules, starting};
+use super::{client_schedules, schedule_states, starting};
 use crate::apps::model::provenance::{Provenance, SCHEDULE_LABEL, Starter};
 use crate::apps::model::revision::workflows::qualified;
-use crate::apps::model::{PAUSED, ScheduleAction, ScheduleControl, Start, Status, Tick};
+use crate::apps::model::{PAUSED, ScheduleAction, ScheduleControl, Start, Tick};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::state::Apps;
 use crate::apps::state::index::AppIndex;
@@ -34,7 +33,7 @@ pub(crate) fn control(context: &mut ApplyContext<'_>, control: &ScheduleControl)
             // The next tick does not overlap with this session, unless the schedule allows that.
             if reply == (AppReply::Started { created: true }) {
                 let session = Generation(context.entry);
-                client_schedules::table(context.state, app)?.change(&name, |row| row.session = Some(session));
+                schedule_states::table(context.state, app)?.change(&name, |row| row.session = Some(session));
             }
             Ok(reply)
         }
@@ -44,7 +43,7 @@ pub(crate) fn control(context: &mut ApplyContext<'_>, control: &ScheduleControl)
 fn set_paused(context: &mut ApplyContext<'_>, control: &ScheduleControl, is_paused: bool) -> Result<AppReply, Refusal> {
     let name = context.state.find_schedule(&control.app, &control.schedule)?.schedule.name.clone();
     let now = context.now;
-    client_schedules::table(context.state, &control.app)?.change(&name, |row| {
+    schedule_states::table(context.state, &control.app)?.change(&name, |row| {
         row.is_paused_by_restore = false;
         if is_paused != row.is_paused() {
             row.at = if is_paused { PAUSED } else { now };
@@ -74,30 +73,13 @@ pub(crate) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
         return outcome;
     }
     let created = (outcome == Ok(AppReply::Started { created: true })).then_some(Generation(context.entry));
-    client_schedules::table(context.state, &tick.app)?.change(&tick.schedule, |row| {
+    schedule_states::table(context.state, &tick.app)?.change(&tick.schedule, |row| {
         row.at = tick.at;
         row.session = created.or(row.session);
         row.skipped.late += u64::from(is_late);
         row.skipped.overlap += u64::from(overlaps && has_counts);
     });
     outcome
-}
-
-/// Ends a session if no agent has got it within its schedule's `max_late`, and returns whether it has.
-pub(super) fn skip_if_late(context: &mut ApplyContext<'_>, generation: Generation) -> bool {
-    let is_late = |time: EntryTime| time <= context.now;
-    let Some(session) = context.state.session(generation).filter(|it| it.begin_by().is_some_and(is_late)) else {
-        return false;
-    };
-    let app = context.state.spec_of(session).app.clone();
-    if let Some(Starter::Schedule(name)) = session.provenance.as_ref().map(|it| it.starter.clone())
-        && let Ok(table) = client_schedules::table(context.state, &app)
-    {
-        table.change(&name, |row| row.skipped.late += 1);
-    }
-    let reason = "skipped: it had not begun to run within its schedule's `max_late`".to_owned();
-    finish(context, generation, Status::TimedOut, reason, None);
-    true
 }
 
 /// How many sessions of the schedule's workflow can start now: at least one.

@@ -2,8 +2,9 @@
 
 use std::cmp::Reverse;
 
-use super::{orphans, revisions, schedules};
+use super::{orphans, revisions, schedule_states};
 use crate::apps::history::summary::{Details, Summary};
+use crate::apps::model::provenance::Starter;
 use crate::apps::model::{
     AppEffect, ChildOutcome, PastChange, Pause, Payload, Phase, Recovery, Saved, SessionHead, Status, Stop, Verdict,
     effect, limits,
@@ -36,6 +37,23 @@ pub(crate) fn vacate(context: &mut ApplyContext<'_>, generation: Generation, hos
     flow::remnants::clear(context, generation, host)
 }
 
+/// Ends a session if it has not begun to run within its schedule's `max_late`, and returns whether it has.
+fn skip_if_late(context: &mut ApplyContext<'_>, generation: Generation) -> bool {
+    let is_late = |time: EntryTime| time <= context.now;
+    let Some(session) = context.state.session(generation).filter(|it| it.begin_by().is_some_and(is_late)) else {
+        return false;
+    };
+    let app = context.state.spec_of(session).app.clone();
+    if let Some(Starter::Schedule(name)) = session.provenance.as_ref().map(|it| it.starter.clone())
+        && let Ok(table) = schedule_states::table(context.state, &app)
+    {
+        table.change(&name, |row| row.skipped.late += 1);
+    }
+    let reason = "skipped: it had not begun to run within its schedule's `max_late`".to_owned();
+    finish(context, generation, Status::TimedOut, reason, None);
+    true
+}
+
 fn advance(
     context: &mut ApplyContext<'_>,
     generation: Generation,
@@ -43,7 +61,7 @@ fn advance(
     is_vacated: bool,
 ) -> Result<AppReply, Refusal> {
     let now = context.now;
-    if schedules::skip_if_late(context, generation) {
+    if skip_if_late(context, generation) {
         return Ok(AppReply::Done);
     }
     children::start_next(context, generation)?;
