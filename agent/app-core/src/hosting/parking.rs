@@ -123,7 +123,8 @@ pub(super) fn park(
 /// Returns the parked session, with its instances back in their pools, if it can continue in this assignment. Discards it otherwise.
 pub(super) fn reclaim(host: &mut Host, assignment: &Assignment) -> Option<Box<HostedSession>> {
     let session = assignment.generation;
-    let Parked { hosted, instances, .. } = host.parking.take(session)?;
+    let Parked { mut hosted, instances, .. } = host.parking.take(session)?;
+    hosted.session.adopt_deadlines(assignment);
     let is_usable = |&(role, _, process): &(RoleId, InstanceId, ProcessId)| {
         let worker = host.attached.workers.get(&process);
         is_lasting(host, process)

@@ -6,6 +6,7 @@
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::journal::Journal;
 use rekindle_statemachine::apps::rollback::Rollbacks;
+use rekindle_statemachine::apps::rollback::effects::Detail;
 
 use super::Session;
 use crate::channels::Channels;
@@ -45,6 +46,21 @@ impl Session {
     pub(crate) fn parked_weight(&self) -> Option<usize> {
         let is_parked = self.residence.keeps_instances() && self.env.stop.is_none() && self.trial.is_none();
         is_parked.then(|| weight(&self.slots, &self.stores.channels) + self.identity.input.data.len())
+    }
+
+    /// Takes over the deadlines of waits. The leader fixes them, so the session's own ledger has only estimates.
+    pub(crate) fn adopt_deadlines(&mut self, assignment: &Assignment) {
+        for (role, effects) in assignment.rollbacks.iter().flat_map(|rollbacks| rollbacks.effects.pairs()) {
+            let Some(ours) = self.stores.calls.state.effects.get_mut(role) else { continue };
+            for (call, theirs) in ours.calls.values_mut().zip(effects.calls.values()) {
+                if let (Detail::Wait { deadline }, Detail::Wait { deadline: fixed })
+                | (Detail::Timer { deadline }, Detail::Timer { deadline: fixed }) =
+                    (&mut call.detail, &theirs.detail)
+                {
+                    deadline.clone_from(fixed);
+                }
+            }
+        }
     }
 
     /// Whether the parked instances are where a replay of this assignment would take new ones.

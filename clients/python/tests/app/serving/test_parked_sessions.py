@@ -13,7 +13,7 @@ names = (f"parked-{number}" for number in itertools.count())
 
 
 class Chat:
-    def __init__(self, *, checkpoints=False, **options):
+    def __init__(self, *, checkpoints=False, idle_timeout=None, **options):
         self.app, self.runs, self.ends, self.answers = rekindle.App(next(names), **options), [], [], []
 
         @rekindle.step(readonly=True)
@@ -29,7 +29,7 @@ class Chat:
                 while True:
                     if checkpoints:
                         await ctx.checkpoint(history)
-                    if (text := await ctx.signal("say", str)) == "bye":
+                    if (text := await ctx.signal("say", str, timeout=idle_timeout)) == "bye":
                         return history
                     if text == "nap":
                         await asyncio.sleep(1.5)
@@ -54,9 +54,9 @@ def finish(handle):
     return handle.result(TIMEOUT)
 
 
-@pytest.mark.parametrize("checkpoints", [False, True])
-def test_a_long_chat_continues_without_a_replay(cluster, checkpoints):
-    chat = Chat(checkpoints=checkpoints)
+@pytest.mark.parametrize("options", [{}, {"checkpoints": True}, {"idle_timeout": "1h"}], ids=str)
+def test_a_long_chat_continues_without_a_replay(cluster, options):
+    chat = Chat(**options)
     with chat.app.serve(endpoints=cluster.endpoints) as client:
         handle = client.start(chat.flow, signal=("say", LONG))
         until(lambda: handle.status().status == "waiting")
