@@ -96,6 +96,8 @@ test("errors are typed", async () => {
   silent.close();
   await assert.rejects(silent.start("a"), /closed/);
   assert.throws(() => new Client({ endpoints: "nowhere" }), InvalidRequest);
+  const misspelt: object = { label: { tenant: "ada" } };
+  await assert.rejects(new Client({ endpoints: "127.0.0.1:1" }).list(misspelt).next(), /`list` has no option `label`/);
   assert.throws(() => new Client({ token: "a\nb" }), /does not hold a token/);
 });
 

@@ -158,7 +158,9 @@ export class Client {
 
   /** Yields the sessions that match all filters, newest first. Pages are fetched on demand. */
   async *list(options: ListOptions = {}): AsyncGenerator<SessionInfo, void, undefined> {
-    const { app = "", status = [], labels, since, until, endedSince, endedUntil, orphaned, roots } = options;
+    const { app = "", status = [], labels, since, until, endedSince, endedUntil, orphaned, roots, ...rest } = options;
+    const [misspelt] = Object.keys(rest);
+    if (misspelt !== undefined) throw new InvalidRequest(`\`list\` has no option \`${misspelt}\``);
     const limit = (time: Date | Duration | undefined): number => (time === undefined ? 0 : Math.max(1, pastMs(time)));
     const [untilMs, endedSinceMs, endedUntilMs] = [limit(until), limit(endedSince), limit(endedUntil)];
     const filters = {
