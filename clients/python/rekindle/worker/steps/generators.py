@@ -30,7 +30,7 @@ class HalfRead:
         self.name = call.name
         self.place = call.place
         self.generator = generator
-        # In a replay, any use starts such a generator, so the role may go on using its sources.
+        # In a replay, any use starts such a generator, so the role may continue to use its sources.
         self._reads_sources = not was_new
         self._state = cursors.state(generator, self._reads_sources)
         self._variables = cursors.variables(generator)

@@ -117,7 +117,7 @@ class Step:
     # Few steps have them.
     _retry_watch: hedging.RetryWatch | None = None
     _generators: tuple[tuple[Any, bool], ...] = ()
-    """From `change_records.half_read`. Its own retries may go on reading them."""
+    """From `change_records.half_read`. Its own retries may continue to read them."""
 
     def __init__(self, table: StepTable, call: Call, caller: FrameType | None = None) -> None:
         if table.half_read:

@@ -43,7 +43,7 @@ export class Step {
   #unreceived: [unknown] | undefined;
   /** The run of the current attempt, unless it is replayed. */
   #running: RunningAttempt | undefined;
-  /** Its own retries may go on reading these generators. */
+  /** Its own retries may continue to read these generators. */
   #halfRead: Cursor[] = [];
 
   constructor(
