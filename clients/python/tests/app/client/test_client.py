@@ -243,7 +243,7 @@ def test_the_async_client_outlives_an_event_loop(serve):
 
 def test_both_clients_have_the_same_methods():
     for blocking, asynchronous in [(rekindle.Client, rekindle.AsyncClient), (rekindle.Handle, rekindle.AsyncHandle)]:
-        assert {n for n in vars(blocking) if n[0] != "_"} == {n for n in vars(asynchronous) if n[0] != "_"}
+        assert {n for n in dir(blocking) if n[0] != "_"} == {n for n in dir(asynchronous) if n[0] != "_"}
 
 
 def test_the_async_client_has_the_docstrings_of_the_blocking_one():
