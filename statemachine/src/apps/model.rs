@@ -13,6 +13,7 @@ pub mod payload;
 pub mod provenance;
 pub(crate) mod report;
 pub mod revision;
+mod rewind;
 pub(crate) mod rollback;
 pub(crate) mod saved;
 pub(crate) mod session;
@@ -54,11 +55,9 @@ pub use self::revision::rollout::{Rollout, VersionRelease};
 pub(crate) use self::revision::schedules::PAUSED;
 pub use self::revision::schedules::{ClientSchedule, ScheduleRow, ScheduleTable, SkippedTicks};
 pub use self::revision::{App, Code, Policy, Revision, RevisionId, RevisionSpec, Schedule, Workflow};
+pub use self::rewind::{RepairOptions, Rewind, RewindOptions, Target};
 pub(crate) use self::rollback::HeldReply;
-pub use self::rollback::{
-    AffectedStep, Arrow, Change, Cut, Origin, Reason, RepairOptions, Resolution, Rewind, RewindOptions, Rollback,
-    Rollbacks, Target,
-};
+pub use self::rollback::{AffectedStep, Arrow, Change, Cut, Origin, Reason, Resolution, Rollback, Rollbacks};
 pub use self::saved::Saved;
 pub use self::session::absence::{Awaited, AwaitedRoles, Need, Rest, RestKind, Rests};
 pub use self::session::activity::{Activity, BranchSummary, Deaths, Log};
