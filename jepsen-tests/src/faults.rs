@@ -67,11 +67,13 @@ pub enum Fault {
     PauseAttached,
     /// Large sessions start until the nodes' disks or memory are short, while nodes are killed. Then they are deleted.
     Exhaustion,
+    /// One of an app's three services is killed and started again, while the latency of the sessions that do not need it is measured.
+    ServiceOutage,
 }
 
 impl Fault {
-    /// The faults of `all`, without the long [`Fault::Exhaustion`]. Their order decides a seed's schedule, and so which of them the minute of
-    /// `make jepsen` has.
+    /// The faults of `all`, without the long [`Fault::Exhaustion`] and [`Fault::ServiceOutage`]. Their order decides a seed's schedule, and so
+    /// which of them the minute of `make jepsen` has.
     pub const ALL: [Fault; 30] = [
         Fault::Halves,
         Fault::MajorityRing,
@@ -111,7 +113,7 @@ impl Fault {
     }
 
     fn known() -> impl Iterator<Item = Fault> {
-        Fault::ALL.into_iter().chain([Fault::Exhaustion])
+        Fault::ALL.into_iter().chain([Fault::Exhaustion, Fault::ServiceOutage])
     }
 
     /// The fault's name in `--faults`.
@@ -148,6 +150,7 @@ impl Fault {
             Fault::KillAttached => "kill-attached",
             Fault::PauseAttached => "pause-attached",
             Fault::Exhaustion => "exhaustion",
+            Fault::ServiceOutage => "service-outage",
         }
     }
 

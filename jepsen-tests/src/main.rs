@@ -386,7 +386,8 @@ fn options_of_netns(Netns { what, nodes, attached, proxy, cluster, load }: Netns
     }
     let options = Options { attached, ..options(&what, &faults, &load)? };
     for PlannedFault { fault, .. } in &options.plan {
-        ensure!(attached > 0 || !fault.hits_attached(), "`{fault}` needs attached workers: use --attached 2");
+        let needs_workers = fault.hits_attached() || *fault == Fault::ServiceOutage;
+        ensure!(attached > 0 || !needs_workers, "`{fault}` needs attached workers: use --attached 2");
     }
     Ok((options, layout))
 }

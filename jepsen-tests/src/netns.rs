@@ -13,6 +13,7 @@ mod exhaustion;
 mod membership;
 pub mod nemesis;
 pub mod net;
+mod outage;
 pub mod process;
 pub mod proxy;
 pub mod site;

@@ -1,20 +1,19 @@
 //! Attached workers: `rekindle worker` with a Python app, each on a host of its own.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
 use tokio::time::sleep;
 
 use super::process::done;
 use super::site::Member;
 use crate::checkers::attached::{Event, Line, TAKEOVER_MS};
-use crate::load::apps::revisions::ORDER_PROTOCOL;
 use crate::schedule::SeededRng;
 
-const APP: &str = include_str!("../load/apps/attached_orders.py");
+/// The name and the text of the app's file, which needs `order.scr` beside it.
+pub(super) const APP: (&str, &str) = ("attached_orders.py", include_str!("../load/apps/attached_orders.py"));
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a fault waits for a step to begin.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,15 +29,6 @@ pub fn obstacle() -> Option<String> {
     let python = python();
     done(Command::new(&python).args(["-c", "import grpc, google.protobuf"])).err()?;
     Some(format!("`{python}` lacks grpcio or protobuf; run `make venv` and activate it, or set REKINDLE_PYTHON"))
-}
-
-/// Writes the app into a directory, and returns its file.
-pub(super) fn write_app(directory: &Path) -> Result<PathBuf> {
-    let file = directory.join("attached_orders.py");
-    std::fs::create_dir_all(directory)?;
-    std::fs::write(directory.join("order.scr"), ORDER_PROTOCOL)?;
-    std::fs::write(&file, APP)?;
-    Ok(file)
 }
 
 /// The variables that a worker needs.

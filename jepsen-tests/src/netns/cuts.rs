@@ -104,7 +104,8 @@ pub fn pairs(fault: Fault, hosts: Hosts, dice: &mut SeededRng) -> Option<(Vec<(u
         | Fault::AttachedRelay
         | Fault::KillAttached
         | Fault::PauseAttached
-        | Fault::Exhaustion => return None,
+        | Fault::Exhaustion
+        | Fault::ServiceOutage => return None,
     };
     Some(found)
 }

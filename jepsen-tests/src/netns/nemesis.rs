@@ -19,7 +19,7 @@ use super::net::{self, LOSS_PERCENT};
 use super::process::{self, find, thread_states};
 use super::site::{Cluster, Member};
 use super::upgrade::{self, Upgrade};
-use super::{attached, exhaustion, membership};
+use super::{attached, exhaustion, membership, outage};
 use crate::checkers::stalls::End;
 use crate::faults::Fault;
 use crate::outside::live_workers;
@@ -147,6 +147,11 @@ impl Nemesis {
             Fault::KillWorker => kill_workers(ledger, dice).await,
             Fault::DiskFull => fill(node, planned.lasts).await,
             Fault::Exhaustion => exhaustion::exhaust(&self.site, dice).await,
+            Fault::ServiceOutage => {
+                let (outcome, findings) = outage::stop_a_service(&self.site, planned).await?;
+                self.findings.lock().unwrap_or_else(PoisonError::into_inner).extend(findings);
+                Ok(outcome)
+            }
             Fault::DiskFreeze => freeze(node, planned.lasts).await,
             Fault::PowerLoss => cut_power(node),
             Fault::AgentPower => cut_power(&self.site.agents[dice.below(self.site.agents.len())]),

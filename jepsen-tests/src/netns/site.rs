@@ -12,9 +12,10 @@ use super::net::{self, Host};
 use super::process::{Process, child_of};
 use super::proxy::Proxy;
 use super::upgrade::Build;
-use super::{Layout, attached};
+use super::{Layout, attached, outage};
 use crate::faults::{Disk, Fault};
 use crate::load::apps::ledger;
+use crate::load::apps::revisions::ORDER_PROTOCOL;
 use crate::run::{ClusterAccess, Entrance, Options};
 
 const NODE_PORT: u16 = 7100;
@@ -56,6 +57,8 @@ pub struct Cluster {
     pub workers: Vec<Arc<Member>>,
     /// The file in which those log their steps.
     pub ledger: PathBuf,
+    /// The workers of the app with three services, if the run stops one of them.
+    pub services: Vec<Arc<Member>>,
     /// The cluster's endpoints and credentials.
     pub contact: ClusterAccess,
     /// The load balancer, if the run has one.
@@ -244,25 +247,37 @@ impl Cluster {
             None => Entrance::direct(&endpoints),
         };
         let servers: Vec<_> = nodes.iter().chain(&agents).map(|server| server.host.address).collect();
-        let mut workers = Vec::new();
-        for number in 1..=options.attached {
-            let name = format!("w{number}");
-            let disk = NodeDisk::new(Disk::Any, mounts, &name)?;
-            let app = attached::write_app(&disk.data())?.to_string_lossy().into_owned();
+        let new_worker = |name: &str, number: usize, (file, source): (&str, &str)| -> Result<Member> {
+            let disk = NodeDisk::new(Disk::Any, mounts, name)?;
+            let app = disk.data().join(file).to_string_lossy().into_owned();
+            std::fs::create_dir_all(disk.data())?;
+            std::fs::write(&app, source)?;
             let arguments =
                 ["worker", &app, "--endpoints", &entrance.endpoints.join(","), "--secret-file", &secret_file]
                     .map(str::to_owned);
-            let mut worker =
-                Member::new(&name, (50 + number, WORKER_PORT), disk, arguments.into(), &build, &options.out)?;
-            worker.is_contained = number.is_multiple_of(2);
+            let worker = Member::new(name, (number, WORKER_PORT), disk, arguments.into(), &build, &options.out)?;
             if proxy.is_some() {
                 worker.host.exclude(&servers)?;
             }
+            Ok(worker)
+        };
+        let mut workers = Vec::new();
+        for number in 1..=options.attached {
+            let mut worker = new_worker(&format!("w{number}"), 50 + number, attached::APP)?;
+            std::fs::write(worker.disk.data().join("order.scr"), ORDER_PROTOCOL)?;
+            worker.is_contained = number.is_multiple_of(2);
             workers.push(Arc::new(worker));
+        }
+        let mut services = Vec::new();
+        for (number, role) in (81..).zip(outage::SERVICES).filter(|_| planned.contains(&Fault::ServiceOutage)) {
+            let mut service = new_worker(role, number, outage::APP)?;
+            service.arguments.push(format!("--role={role}"));
+            services.push(Arc::new(service));
         }
         let names = agents.iter().map(|agent| agent.host.name.clone()).collect();
         let contact = ClusterAccess { endpoints, entrance, agents: names, secret };
-        Ok(Cluster { nodes, agents, workers, ledger: ledger::attached_path(&options.outside()), contact, proxy })
+        let ledger = ledger::attached_path(&options.outside());
+        Ok(Cluster { nodes, agents, workers, ledger, services, contact, proxy })
     }
 
     /// Starts every member that is not running.
@@ -272,7 +287,7 @@ impl Cluster {
 
     /// All members, nodes first.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Member>> {
-        self.nodes.iter().chain(&self.agents).chain(&self.workers)
+        self.nodes.iter().chain(&self.agents).chain(&self.workers).chain(&self.services)
     }
 
     /// The hosts of all members, nodes first.

@@ -1,11 +1,10 @@
-"""Measure what an outage of one service, a canary and an edit cost an app with attached workers.
+"""Measure what a canary and an edit cost an app with attached workers.
 
 Each check starts three nodes and an agent on loopback with default timings, prints its figures, and exits with status 1 if a result is
 wrong or a goal is missed.
 
-    python3 -m tools.bench.services outage    # one of three services is down for a minute under load
-    python3 -m tools.bench.services canary    # a canary of 10%, and its rollback
-    python3 -m tools.bench.services edit --baseline /old/rekindle /old/clients/python    # a restart after an edited comment
+    python3 -m tools.bench.releases canary    # a canary of 10%, and its rollback
+    python3 -m tools.bench.releases edit --baseline /old/rekindle /old/clients/python    # a restart after an edited comment
 """
 
 from __future__ import annotations
@@ -25,37 +24,6 @@ from pathlib import Path
 import rekindle
 from tools.cluster import SDK, TIMEOUT, Cluster, binary, until
 
-DESK = '''
-import rekindle
-
-app = rekindle.App("desk", protocol=rekindle.Protocol("""
-    global protocol Desk(role triage, role notify, role billing on demand) {
-      choice at triage { answer(int) from triage to notify; }
-      or { hold(int) from triage to notify; refund(int) from triage to billing; refunded(int) from billing to triage; }
-    }
-"""))
-
-@rekindle.step(idempotent=True)
-async def handle(ticket: int) -> int:
-    return ticket
-
-@app.role("triage")
-async def triage(ctx, order):
-    ticket, needs_refund = order
-    await ctx.send("notify", "hold" if needs_refund else "answer", await handle(ticket))
-    if needs_refund:
-        await ctx.send("billing", "refund", ticket)
-        return (await ctx.receive("billing")).payload
-    return ticket
-
-@app.role("notify")
-async def notify(ctx):
-    await handle((await ctx.receive("triage")).payload)
-
-@app.role("billing")
-async def billing(ctx):
-    await ctx.send("triage", "refunded", await handle((await ctx.receive("triage")).payload))
-'''
 SHOP = """
 import os
 
@@ -72,9 +40,6 @@ async def ticket(ctx):
     await ctx.signal("go")
     return os.environ["RELEASE"]
 """
-# One in so many tickets needs billing.
-REFUND_EVERY = 5
-MAX_LATENCY_RATIO = 1.5
 SHARE = 10
 SHARE_TOLERANCE = 2
 MAX_ROLLBACK_SECONDS = 2
@@ -86,9 +51,9 @@ Verdicts = dict[str, bool]
 
 
 @contextlib.contextmanager
-def running(source: str, program: Path, sdk: Path = SDK) -> Iterator[Cluster]:
+def running(program: Path, sdk: Path = SDK) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory), timing=(), program=program) as cluster:
-        (cluster.directory / "app.py").write_text(source)
+        (cluster.directory / "app.py").write_text(SHOP)
         cluster.environment["PYTHONPATH"] = str(sdk)
         cluster.wait_for_agent()
         yield cluster
@@ -105,72 +70,6 @@ def attach(cluster: Cluster, name: str, *flags: str) -> None:
     cluster.wait_for(name, lambda: f":{cluster.processes[name].pid} " in cluster.cli("app", "workers").stdout)
 
 
-class Load:
-    """Starts tickets at a fixed rate, whether or not the earlier ones have finished."""
-
-    def __init__(self, client: rekindle.AsyncClient, rate: float) -> None:
-        self.client = client
-        self.rate = rate
-        self.tickets = itertools.count()
-        self.refunds: dict[int, rekindle.AsyncHandle[int]] = {}
-
-    async def run(self, seconds: float) -> list[float]:
-        """Returns the latencies of the tickets that need no billing."""
-        began = time.monotonic()
-        tasks = []
-        for number in range(int(seconds * self.rate)):
-            await asyncio.sleep(began + number / self.rate - time.monotonic())
-            tasks.append(asyncio.create_task(self._start(next(self.tickets))))
-        return [latency for latency in await asyncio.gather(*tasks) if latency is not None]
-
-    async def _start(self, ticket: int) -> float | None:
-        began = time.monotonic()
-        needs_refund = ticket % REFUND_EVERY == 0
-        handle = await self.client.start("desk", [ticket, needs_refund])
-        if needs_refund:
-            self.refunds[ticket] = handle
-            return None
-        if await handle.result(TIMEOUT) != ticket:
-            raise RuntimeError(f"ticket {ticket} has a wrong result")
-        return time.monotonic() - began
-
-
-def describe(latencies: list[float]) -> str:
-    return f"median {statistics.median(latencies) * 1000:.1f} ms, 95% within {high(latencies) * 1000:.1f} ms"
-
-
-def high(latencies: list[float]) -> float:
-    return statistics.quantiles(latencies, n=20)[-1]
-
-
-async def outage(options: argparse.Namespace) -> Verdicts:
-    with running(DESK, options.rekindle) as cluster:
-        for role in "triage", "notify", "billing":
-            attach(cluster, role, "--role", role)
-        async with rekindle.AsyncClient(cluster.endpoints, timeout=TIMEOUT) as client:
-            load = Load(client, options.rate)
-            await load.run(options.seconds / 10)
-            before = await load.run(options.seconds / 2)
-            cluster.kill("billing")
-            during = await load.run(options.seconds)
-            waiting = len(await client.list("desk", status=["queued", "running", "waiting"]))
-            launch(cluster, "billing", "--role", "billing")
-            returned = time.monotonic()
-            after = asyncio.create_task(load.run(options.seconds / 4))
-            results = {ticket: await handle.result(TIMEOUT) for ticket, handle in list(load.refunds.items())}
-            backlog_seconds = time.monotonic() - returned
-            print(f"tickets without a refund, before: {describe(before)}")
-            print(f"  while billing is down: {describe(during)}")
-            print(f"  after its return: {describe(await after)}")
-    ratios = statistics.median(during) / statistics.median(before), high(during) / high(before)
-    print(f"latency ratio: {ratios[0]:.2f} at the median, {ratios[1]:.2f} at 95%")
-    print(f"{waiting:,} tickets have waited for billing, and all had finished {backlog_seconds:.1f} s after its restart")
-    return {
-        f"the other tickets keep their latency within {MAX_LATENCY_RATIO} times": max(ratios) <= MAX_LATENCY_RATIO,
-        "those that have waited finish with the right result": waiting > 0 and all(ticket == it for ticket, it in results.items()),
-    }
-
-
 async def versions_of(client: rekindle.AsyncClient, sessions: int) -> list[str]:
     numbers = iter(range(sessions))
 
@@ -181,7 +80,7 @@ async def versions_of(client: rekindle.AsyncClient, sessions: int) -> list[str]:
 
 
 async def canary(options: argparse.Namespace) -> Verdicts:
-    with running(SHOP, options.rekindle) as cluster:
+    with running(options.rekindle) as cluster:
         attach(cluster, "1", "--version", "1")
         cluster.cli("app", "release", "shop", "2", "--share", str(SHARE))
         attach(cluster, "2", "--version", "2")
@@ -221,7 +120,7 @@ async def edit(options: argparse.Namespace) -> Verdicts:
     builds = {"this build": (options.rekindle, SDK), "the baseline": tuple(path.absolute() for path in options.baseline)}
     delays: dict[str, list[float]] = {name: [] for name in builds}
     with contextlib.ExitStack() as stack:
-        clusters = {name: stack.enter_context(running(SHOP, *build)) for name, build in builds.items()}
+        clusters = {name: stack.enter_context(running(*build)) for name, build in builds.items()}
         clients = {name: stack.enter_context(cluster.client()) for name, cluster in clusters.items()}
         for cluster in clusters.values():
             attach(cluster, "worker")
@@ -236,10 +135,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rekindle", type=lambda path: Path(path).absolute(), help="the binary; by default the one under test")
     checks = parser.add_subparsers(required=True)
-    of_outage, of_canary, of_edit = (checks.add_parser(check.__name__) for check in (outage, canary, edit))
-    of_outage.add_argument("--seconds", type=float, default=60, help="the length of the outage")
-    of_outage.add_argument("--rate", type=float, default=50, help="tickets per second")
-    of_outage.set_defaults(check=outage)
+    of_canary, of_edit = (checks.add_parser(check.__name__) for check in (canary, edit))
     of_canary.add_argument("--sessions", type=int, default=5_000)
     of_canary.set_defaults(check=canary)
     of_edit.add_argument("--baseline", type=Path, nargs=2, metavar=("BINARY", "SDK"), required=True)
