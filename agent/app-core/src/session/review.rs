@@ -131,6 +131,7 @@ pub(super) fn watch(slot: &mut Slot, env: &Env, stores: &mut Stores) -> Result<(
             if is_complete(track, instance, env) {
                 wait_memos::note_unsigned(track, instance, env, reporter, calls);
                 wait_memos::note_receive(track, instance, env, reporter, calls);
+                wait_memos::note_permit(track, instance, env, reporter, calls);
             }
             true
         }

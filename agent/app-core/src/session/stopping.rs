@@ -14,6 +14,7 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::shared::Place;
 use rekindle_wire::frames::{FromWorker, ToWorker};
 
+use crate::interactions::matching::wait_memos;
 use crate::interactions::{
     Action, Arrival, CallLog, Cancel, Instance, Interest, Registration, Sleep, StepLog, StepTag,
 };
@@ -135,7 +136,10 @@ pub(super) fn note_crossing(instance: &mut Instance, before: usize) {
 /// Handles `stopped`.
 pub(super) fn confirm(role: &mut Role, track: &mut Track, env: &Env, reporter: &mut Reporter, calls: &CallLog) {
     let Arrival::Sent { position, requests, was_live } = role.instance.stop else { return };
-    if !was_live && precedes_new_effect(role, track, position, calls) {
+    if !was_live
+        && precedes_new_effect(role, track, position, calls)
+        && !wait_memos::has_awaited_permit((track.role, position), env, calls)
+    {
         correct(track, StopPoint { requests: 0, is_early: true }, reporter);
         return role.restart_at(env.now);
     }

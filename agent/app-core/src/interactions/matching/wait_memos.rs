@@ -1,5 +1,5 @@
-//! Records where a running role waits for a message, or for a signal or timer whose call is not stored, so that a later replay can be
-//! checked for returning there.
+//! Records where a running role waits for a message, or for a signal, timer or permit whose call is not stored, so that a later replay can
+//! be checked for returning there.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::BACKOFF_KEY;
@@ -11,6 +11,8 @@ use crate::journal::{Env, Reporter, Track};
 
 /// A memo names at most this many waits.
 const MAX_UNSIGNED: usize = 8;
+/// Holds the position of the latest step that had to wait for a limit.
+const PERMIT_MEMO: &str = "open/permit";
 
 impl Opening {
     fn here(track: &Track, instance: &Instance) -> Self {
@@ -65,6 +67,27 @@ pub(crate) fn note_receive(
     {
         opening.store((track.role, RECEIVE_MEMO), &[], env, reporter, calls);
     }
+}
+
+/// Notes that the step which an idle instance has requested after its last answer waits for a limit. Its call is stored only with its permit,
+/// so nothing else shows that the role has received that answer.
+pub(crate) fn note_permit(track: &Track, instance: &Instance, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
+    let last = instance.steps.last_place().map(|at| &instance.steps[at]);
+    let awaits_permit =
+        last.is_some_and(|it| it.limited.is_some() && it.granted.is_none() && it.position == track.end());
+    if awaits_permit
+        && instance.is_idle()
+        && env.stop.is_none()
+        && calls.state.effects_of(track.role).is_some()
+        && !has_awaited_permit((track.role, track.end()), env, calls)
+    {
+        Opening::here(track, instance).store((track.role, PERMIT_MEMO), &[], env, reporter, calls);
+    }
+}
+
+/// Whether the role has requested a step at this position that had to wait for a limit.
+pub(crate) fn has_awaited_permit((role, position): (RoleId, u64), env: &Env, calls: &CallLog) -> bool {
+    Opening::load(role, PERMIT_MEMO, env, calls).is_some_and(|(opening, _)| opening.position == position)
 }
 
 /// Notes the latest waits without a signature, if a live instance has begun one.

@@ -1,4 +1,4 @@
-"""Values of a limit that are set at run time, through the client and the CLI."""
+"""Sessions that wait for a limit, and values of a limit that are set at run time."""
 
 import pytest
 
@@ -18,6 +18,18 @@ async def ask(tenant: str) -> str:
 @app.workflow
 async def twice(ctx: rekindle.Context, tenant: str) -> list[str]:
     return [await ask(tenant), await ask(tenant)]
+
+
+@pytest.mark.parametrize("pauses", [False, True])
+def test_a_session_that_is_cancelled_while_it_waits_for_a_limit_has_received_its_last_result(cluster, pauses):
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(twice, f"cancelled-{pauses}")
+        until(lambda: (it := handle.status()).status == "waiting" and it.reason == "a step waits for limit `tenant`")
+        if pauses:
+            handle.pause()
+        handle.cancel()
+        until(lambda: handle.status().finished)
+        assert (handle.status().status, handle.status().orphaned_steps) == ("cancelled", [])
 
 
 def test_an_override_releases_only_the_steps_of_its_key(cluster):
