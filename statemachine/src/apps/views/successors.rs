@@ -58,6 +58,7 @@ pub fn destination(
     let leaders = spec.attached.as_ref().zip(next.attached.as_ref());
     let leaders = leaders.filter(|(from, to)| !from.is_from_run && !to.is_from_run);
     if !is_served(next, &binding)
+        || (is_earlier_upload(apps, session, target, next) && !may_return_to_upload(apps, session))
         || leaders.is_some_and(|(from, to)| !may_move(&from.roles, &from.version, &to.version))
     {
         return None;
@@ -75,4 +76,20 @@ pub fn destination(
         binding.versions.insert(role.to_owned(), best.version.clone());
     }
     Some((target, binding))
+}
+
+/// Whether `next`, which belongs to the revision `target`, is uploaded code that the session's attached code was meant to replace.
+pub fn is_earlier_upload(apps: &Apps, session: &SessionHead, target: RevisionId, next: &RevisionSpec) -> bool {
+    let spec = apps.spec_of(session);
+    let Some(attached) = spec.attached.as_ref().filter(|it| !it.is_from_run && !next.is_attached()) else {
+        return false;
+    };
+    let canary = apps.rollout(&spec.app).and_then(|rollout| rollout.canary(&attached.roles));
+    target < session.revision || canary.is_some_and(|(version, _)| version.name == attached.version)
+}
+
+/// Uploaded code is always there, so it does not show whether the attached workers are only restarting. An operator has to withdraw them.
+fn may_return_to_upload(apps: &Apps, session: &SessionHead) -> bool {
+    let is_uncommitted = session.placement.epoch.0 == 0 && !session.binding.is_chosen;
+    is_uncommitted || (is_withdrawn(apps, session) && session.binding.floors.is_empty())
 }

@@ -201,3 +201,28 @@ def test_an_abandoned_release_gives_its_sessions_back_unless_a_checkpoint_hides_
     assert "has taken a patch before its checkpoint" in order.status().reason
     cluster.cli("session", "upgrade", order.id)
     assert order.result(TIMEOUT) == "1"
+
+
+@pytest.mark.slow
+def test_deployed_code_takes_the_sessions_of_an_attached_canary_only_after_a_rollback(cluster, client):
+    cluster.cli("deploy", write(cluster, "1"), "--version", "1")
+    release(cluster, "2", "--share", "100")
+    attach(cluster, "2")
+    restarted, returned, order = (waiting(client, f"shop.{name}") for name in ("ticket", "ticket", "order"))
+    cluster.stop("2")
+    restarted.send("go")
+    # Sessions move 2 s after their workers have gone.
+    with pytest.raises(rekindle.Timeout):
+        restarted.result(5)
+    attach(cluster, "2")
+    assert restarted.result(TIMEOUT) == "2"
+
+    release(cluster, "1")
+    for handle in returned, order:
+        handle.send("go")
+    assert returned.result(TIMEOUT) == "1"
+    until(lambda: order.status().stranded)
+    assert "has taken a patch before its checkpoint" in order.status().reason
+    release(cluster, "2", "--share", "0")
+    assert order.result(TIMEOUT) == "2"
+    assert (cluster.directory / "effects").read_text() == f"{order.id} charge\n"

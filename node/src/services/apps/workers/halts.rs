@@ -8,6 +8,7 @@ use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::attachment::{Mismatch, Service};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::{Binding, SessionHead};
+use rekindle_statemachine::apps::successors::{is_earlier_upload, is_withdrawn};
 use tokio::time::Instant;
 
 use super::releases;
@@ -44,7 +45,8 @@ fn diagnose(apps: &Apps, session: &SessionHead, services: &[Arc<Service>]) -> Op
     let spec = apps.spec_of(session);
     let (id, latest) = apps.latest(&spec.app)?;
     let next = latest.spec.workflow(&session.workflow)?;
-    let (reason, outdated) = match hidden_patch(session, next, services) {
+    let returns_to_upload = is_earlier_upload(apps, session, id, next) && is_withdrawn(apps, session);
+    let (reason, outdated) = match hidden_patch(session, next, services, returns_to_upload) {
         Some(reason) => (reason, Vec::new()),
         None => protocols(session, (spec, next), latest.number, services)?,
     };
@@ -61,11 +63,16 @@ fn diagnose(apps: &Apps, session: &SessionHead, services: &[Arc<Service>]) -> Op
     })
 }
 
-fn hidden_patch(session: &SessionHead, next: &RevisionSpec, services: &[Arc<Service>]) -> Option<String> {
+fn hidden_patch(
+    session: &SessionHead,
+    next: &RevisionSpec,
+    services: &[Arc<Service>],
+    returns_to_upload: bool,
+) -> Option<String> {
     let binding = session.binding.for_any_version();
     let is_stuck = |role: &&String| {
         let checks: Vec<_> = services.iter().map(|service| binding.check(service, next, role)).collect();
-        checks.contains(&Err(Mismatch::Patch)) && !checks.contains(&Ok(()))
+        returns_to_upload || (checks.contains(&Err(Mismatch::Patch)) && !checks.contains(&Ok(())))
     };
     let role = binding.floors.keys().find(is_stuck)?;
     Some(format!(
