@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+import rekindle
 from tools.cluster import TIMEOUT, Cluster, until
 
 DESK = '''
@@ -40,9 +41,18 @@ def pay(session):
     note(session, "paid")
     return session
 
+@rekindle.step(readonly=True)
+def quote() -> int:
+    return 900
+
 @app.role("triage")
 async def triage(ctx):
     wish = await ctx.signal("wish", str)
+    if wish == "quote":
+        price = await quote()
+        await ctx.signal("close")
+        await ctx.send("notify", "answer")
+        return price
     await ctx.send("notify", {"answer": "answer", "refund": "hold", "rush": "hurry"}[wish])
     if wish == "answer":
         return "answered"
@@ -118,7 +128,7 @@ class Desk:
     def refunded(self):
         """A session that has left its agent after billing's part."""
         handle = self.start("refund")
-        until(lambda: (status := handle.status()).status == "waiting" and any("close" in it.answers for it in status.questions))
+        until(lambda: waits_for_close(handle))
         return handle
 
     def awaiting(self, role):
@@ -138,9 +148,30 @@ def desk(tmp_path):
         yield desk
 
 
+def waits_for_close(handle):
+    status = handle.status()
+    return status.status == "waiting" and any("close" in it.answers for it in status.questions)
+
+
 def waits_for_billing(handle):
     status = handle.status()
     return (status.status, status.reason) == ("waiting", BILLING)
+
+
+def test_a_repair_needs_only_the_services_that_it_rolls_back(desk):
+    first, second = desk.start("quote"), desk.start("quote")
+    until(lambda: waits_for_close(first) and waits_for_close(second))
+    desk.cluster.stop("billing")
+    refund = desk.start("refund")
+    until(lambda: waits_for_billing(refund))
+    first.repair("quote", result=9)
+    first.send("close")
+    assert first.result(TIMEOUT) == 9
+
+    desk.cluster.stop("triage")
+    until(lambda: desk.cluster.json("agent", "list")["agents"][0]["workers"] == 1)
+    with pytest.raises(rekindle.InvalidRequest, match="no attached workers of `triage`"):
+        second.repair("quote", result=9)
 
 
 def test_only_the_sessions_that_need_the_service_wait_for_it(desk):

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_protocol::network::Network;
+use rekindle_protocol::network::{Network, declared_name};
 use rekindle_statemachine::access::Access;
 use rekindle_statemachine::apps::SessionRef;
 use rekindle_statemachine::apps::directive::{Assignment, Finding};
@@ -227,11 +227,13 @@ pub(crate) async fn replay(
         return Ok(if is_new { Finding::Compatible } else { finding });
     }
     let services = cluster.replica.apps().services_for_trials();
-    // A move of the other services needs no replay of one that is down.
+    // A move or a repair of the other services needs no replay of one that is down.
     let outages = cluster.replica.apps().outages();
     let is_kept = |old: &SessionHead| outages.are_kept((apps.spec_of(old), &old.binding), (workflow, &session.binding));
+    let is_down = |role| outages.includes(&workflow.app, declared_name(network.role_name(role)));
+    let cuts_down_role = rewind.is_some_and(|it| it.cuts.iter().any(|cut| is_down(cut.role)));
     let may_skip =
-        rewind.is_none() && !workflow.has_candidate() && apps.session(session.generation).is_some_and(is_kept);
+        !cuts_down_role && !workflow.has_candidate() && apps.session(session.generation).is_some_and(is_kept);
     let outages = if may_skip { outages } else { Arc::default() };
     let host = {
         let (hosts, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
@@ -239,7 +241,12 @@ pub(crate) async fn replay(
             return unchecked("the cluster has no agent to replay it");
         }
         if !outages.allow(workflow, &session.binding, &services) {
-            return unchecked("the version has no attached workers to replay it");
+            let has_worker = |role: &str| services.iter().any(|it| session.binding.admits(it, workflow, role));
+            let absent: Vec<&str> = workflow.roles_with_code().filter(|role| !has_worker(role)).collect();
+            return unchecked(&format!(
+                "the version has no attached workers of `{}` to replay it",
+                absent.join("`, `")
+            ));
         }
         Placement::new(&state, hosts).despite(outages).choose(&session.id, workflow, &session.binding)
     };
