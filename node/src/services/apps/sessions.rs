@@ -9,6 +9,7 @@ mod forks;
 mod graph;
 pub(super) mod imports;
 pub(super) mod interface;
+mod keyed_steps;
 mod links;
 pub(crate) mod lookup;
 pub(crate) mod relocation;

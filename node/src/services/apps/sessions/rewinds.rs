@@ -31,7 +31,7 @@ use super::confirmation::{self, Confirmation};
 use super::follow::Follower;
 use super::lookup::{self, Found};
 use super::repairs::{self, Named};
-use super::{forks, repair_versions, snapshots};
+use super::{forks, keyed_steps, repair_versions, snapshots};
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::AppsService;
 use crate::services::apps::revisions::{compatibility, sizes};
@@ -93,6 +93,7 @@ pub(super) async fn go_back(
     let saved = run_blocking(|| Saved::copy(&session, &own.spec));
     options.round_start = target.as_ref().filter(|it| it.step.is_none()).and_then(|it| saved.round_start(it.role));
     let objection = repairs::check_targets(&saved, target.as_ref(), &mut options).map_err(refuse)?;
+    let kept_steps = options.repair.as_mut().map(|repair| keyed_steps::take_kept(&saved, repair)).unwrap_or_default();
     let Continuation { revision, spec, network, renumbered } =
         continuation(cluster, &found.summary(), &saved, request.upgrade).await?;
     let is_outdated = || named.is_some() && repair_versions::has_newer_service(cluster, &session, &own.spec);
@@ -102,6 +103,7 @@ pub(super) async fn go_back(
     let mut rewind = Rewind { number: 1, target, is_fork: false, upgrade, options: Some(options) };
     let (is_running, now) = (!rewind.needs_release() && session.host().is_some(), cluster.replica.state().time());
     let mut plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, now))?;
+    let objection = objection.or(keyed_steps::check(&saved, &rewind, &plan, &kept_steps).map_err(refuse)?);
     if let Some(why) = objection.or_else(|| rewind.options.as_ref()?.check_confirmed(&plan, &saved.network).err()) {
         if !request.dry_run {
             return Err(refuse(why));
