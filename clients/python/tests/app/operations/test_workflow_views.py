@@ -4,6 +4,8 @@ import json
 import os
 import secrets
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import httpx
@@ -477,3 +479,57 @@ def test_a_paused_grandchild_is_two_clicks_from_the_list_of_roots(helpdesk, page
     page.reads("refund:notify", "#children")
     page.check("parent")
     ticket.terminate()
+
+
+PRICES = """
+import rekindle
+
+app = rekindle.App({name!r})
+
+@app.workflow
+async def quote(ctx, is_large: bool):
+    if is_large and {fails}:
+        raise rekindle.TerminalError("no price")
+"""
+
+
+@pytest.mark.slow
+def test_a_canary_is_compared_with_the_current_version(dev, page, tmp_path):
+    for version in ("1", "2"):
+        (tmp_path / "prices.py").write_text(PRICES.format(name="prices", fails=version == "2"))
+        dev.cli("deploy", tmp_path / "prices.py", "--version", version)
+        if version == "1":
+            dev.cli("app", "release", "prices", "2", "--share", "10")
+    for version in ("1", "2"):
+        for number in range(4):
+            handle = dev.admin.start("prices.quote", number == 0, id=f"quote-{version}-{number}", version=version)
+            until(lambda handle=handle: handle.status().finished)
+
+    page.browser.evaluate("location.hash = '#/apps/prices'")
+    page.reads("1 (25.0%)", "#versions")
+    rows = {tuple(line.split("\t")) for line in page.visible_text("#versions tbody").splitlines()}
+    assert rows == {
+        ("1", "all roles", "current", "90%", "4", "0 (0.0%)", "0 (0.0%)"),
+        ("2", "all roles", "canary", "10%", "4", "1 (25.0%)", "0 (0.0%)"),
+    }
+    page.check("canary")
+    page.click("1 (25.0%)")
+    page.reads("quote-2-0", "#of-apps")
+    assert page.visible_text("#of-apps").count("quote-") == 1
+
+
+@pytest.mark.slow
+def test_a_session_that_waits_for_a_worker_needs_attention(dev, page, tmp_path):
+    (tmp_path / "absent.py").write_text(PRICES.format(name="absent", fails=False))
+    command = [sys.executable, "-m", "rekindle", "worker", tmp_path / "absent.py"]
+    with subprocess.Popen(command, env=dev.environment) as worker:
+        try:
+            until(lambda: f":{worker.pid} " in dev.cli("app", "workers").stdout)
+        finally:
+            worker.terminate()
+    handle = dev.admin.start("absent.quote", False, id="unserved")
+    page.click("Sessions")
+    page.reads("unserved", "#attention")
+    page.reads("worker", "#attention")
+    page.check("awaits-worker")
+    handle.terminate()
