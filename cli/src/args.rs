@@ -143,7 +143,7 @@ pub(crate) enum Command {
     /// The nodes listen on --endpoints, so clients need no settings. Without --secret-file, only you can use the
     /// cluster. `breakpoint()` in a role opens the debugger in this terminal.
     Dev(apps::Dev),
-    /// Deploy an app as a new revision; running sessions stay on theirs
+    /// Deploy an app as a new version; running sessions stay on theirs
     ///
     /// The revision has a copy of the app's project, without hidden files, virtual environments, keys, and the files that
     /// .gitignore or .rekindleignore list.

@@ -85,7 +85,7 @@ pub(crate) struct Dev {
 /// `app`
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum App {
-    /// List the deployed apps with their revisions and schedules
+    /// List the deployed apps with their versions and schedules
     List,
     /// Start a canary, finish a release, or roll back
     ///

@@ -80,9 +80,18 @@ fn table(apps: &[v1::AppInfo]) -> String {
         let latest = app.revisions.last().filter(|_| !app.deleted);
         let times = app.schedules.iter().map(|it| format!("{} (next {})", it.cron, schedules::next(it)));
         let times = times.chain((app.client_schedules > 0).then(|| format!("{} from clients", app.client_schedules)));
+        let current = app.versions.iter().filter(|version| version.state() == v1::VersionState::Current);
+        let mut current: Vec<&str> = current.map(|version| version.name.as_str()).collect();
+        current.sort_unstable();
+        current.dedup();
+        let version = match latest {
+            None => "deleted".to_owned(),
+            Some(latest) if current.is_empty() => text::version("", latest.number),
+            Some(_) => current.join(", "),
+        };
         vec![
             app.name.clone(),
-            latest.map_or_else(|| "deleted".to_owned(), |latest| latest.number.to_string()),
+            version,
             latest.map(|latest| text::time(latest.deployed_ms)).unwrap_or_default(),
             app.revisions.iter().map(|revision| revision.sessions).sum::<u64>().to_string(),
             // `app.queued` lacks the sessions that wait for an agent or a worker.
@@ -91,7 +100,7 @@ fn table(apps: &[v1::AppInfo]) -> String {
             latest.map(|latest| latest.workflows.join(", ")).unwrap_or_default(),
         ]
     });
-    tabulate(&["APP", "REVISION", "DEPLOYED", "SESSIONS", "QUEUED", "SCHEDULES", "WORKFLOWS"], rows)
+    tabulate(&["APP", "VERSION", "DEPLOYED", "SESSIONS", "QUEUED", "SCHEDULES", "WORKFLOWS"], rows)
 }
 
 /// Reads `JSON`, `@FILE` or `@-`. `what` names the argument in errors.

@@ -22,14 +22,14 @@ pub(super) fn time(ms: u64) -> String {
 }
 
 pub(super) fn deployed(reply: &v1::DeployReply) -> String {
-    let (app, revision) = (shown(&reply.app), reply.revision);
-    if reply.created && !reply.version.is_empty() {
-        format!("deployed {app}, revision {revision}, as version {}", shown(&reply.version))
-    } else if reply.created {
-        format!("deployed {app}, revision {revision}")
-    } else {
-        format!("{app} is unchanged at revision {revision}")
-    }
+    let app = shown(&reply.app);
+    let version = version(&reply.version, reply.revision);
+    if reply.created { format!("deployed {app}, {version}") } else { format!("{app} is unchanged at {version}") }
+}
+
+/// Names code by its version. Code without one, such as that of a directory on the agents, has only the number of its revision.
+pub(super) fn version(name: &str, revision: u64) -> String {
+    if name.is_empty() { format!("revision {revision}") } else { format!("version {}", shown(name)) }
 }
 
 pub(super) fn value(payload: Option<&v1::Payload>) -> String {
@@ -109,7 +109,8 @@ fn branch(branch: &v1::AppBranch) -> String {
 
 pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
     let (id, app) = (output.paint(Tone::Strong, shown(&session.id)), shown(&session.name()));
-    let mut lines = vec![format!("session {id} of {app}, revision {}: {}", session.revision, status(session))];
+    let version = version(&session.version, session.revision);
+    let mut lines = vec![format!("session {id} of {app}, {version}: {}", status(session))];
     let mut labels: Vec<_> = session.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     labels.sort();
     let is_completed = session.status() == v1::AppStatus::Completed;
@@ -125,7 +126,6 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
                 String::new()
             },
         ),
-        ("version", session.version.clone()),
         ("patches", session.patches_off.iter().map(|name| name.clone() + " off").collect::<Vec<_>>().join(", ")),
         ("agent", session.agent.clone()),
         ("parent", session.parent.clone()),

@@ -48,7 +48,8 @@ pub(super) async fn list(client: &Client, only: Option<&str>, output: &Output) -
         return Err(unknown_app(name).into());
     }
     let is_attached = |app: &v1::AppInfo| app.revisions.iter().any(|revision| !revision.version.is_empty());
-    apps.retain(|app| !app.workers.is_empty() || is_attached(app) || only.is_some());
+    let has_canary = |app: &v1::AppInfo| app.versions.iter().any(|it| it.state() == v1::VersionState::Canary);
+    apps.retain(|app| !app.workers.is_empty() || is_attached(app) || has_canary(app) || only.is_some());
     output.value(&json!({"apps": apps.iter().map(views::app).collect::<Vec<_>>()}), |_| {
         if apps.is_empty() {
             return "no app has attached workers".to_owned();
@@ -97,7 +98,7 @@ fn workers(app: &v1::AppInfo) -> impl Iterator<Item = Vec<String>> {
     app.workers.iter().map(|worker| {
         let status = match (worker.leaving, worker.revisions.is_empty()) {
             (true, _) => "leaving",
-            (false, true) => "fits no revision",
+            (false, true) => "gets no sessions",
             (false, false) => "serving",
         };
         vec![

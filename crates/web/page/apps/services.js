@@ -36,7 +36,7 @@ function cells(workers, awaited) {
   const { roles, version } = /** @type {Worker} */ (workers[0]);
   const revisions = [...new Set(workers.flatMap((worker) => worker.revisions))].sort((one, other) => one - other);
   const names = workers.map(({ name, leaving }) => html("div", {}, leaving ? `${name} (leaving)` : name));
-  let state = revisions.length > 0 ? "serving" : "fits no revision";
+  let state = revisions.length > 0 ? "serving" : "gets no sessions";
   if (roles.some((role) => awaited.includes(role))) state += "; must release the new protocol";
   if (workers.every(({ leaving }) => leaving)) state = "leaving";
   const note = html("span", state === "serving" || state === "leaving" ? {} : { class: "failure" }, state);

@@ -153,8 +153,8 @@ fn workers_absent(named: &[&String], total: usize) -> v1::ClusterProblem {
         others => apps.push(format!("{others} other apps")),
     }
     let example = named.first().map_or("APP", |app| app.as_str());
-    let hint = format!("start one; `rekindle app workers {example}` shows the versions");
-    warning("workers_absent", format!("no worker is attached for {}", apps.join(", ")), &hint)
+    let hint = format!("start one; `rekindle app workers {example}` shows the absent roles and their versions");
+    warning("workers_absent", format!("a role has no attached worker in {}", apps.join(", ")), &hint)
 }
 
 #[cfg(test)]
@@ -164,9 +164,9 @@ mod tests {
     #[test]
     fn apps_that_the_caller_may_not_see_are_only_counted() {
         let shop = "shop".to_owned();
-        assert_eq!(workers_absent(&[&shop], 1).text, "no worker is attached for `shop`");
-        assert_eq!(workers_absent(&[&shop], 3).text, "no worker is attached for `shop`, 2 other apps");
-        assert_eq!(workers_absent(&[], 1).text, "no worker is attached for 1 other app");
+        assert_eq!(workers_absent(&[&shop], 1).text, "a role has no attached worker in `shop`");
+        assert_eq!(workers_absent(&[&shop], 3).text, "a role has no attached worker in `shop`, 2 other apps");
+        assert_eq!(workers_absent(&[], 1).text, "a role has no attached worker in 1 other app");
     }
 
     #[test]

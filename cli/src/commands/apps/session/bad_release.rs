@@ -224,8 +224,7 @@ impl<'a> Report<'a> {
         }
         let runs = if self.dry_run { "would run" } else { "runs" };
         for Revision { number, version, sessions, .. } in &self.revisions {
-            let version = if version.is_empty() { String::new() } else { format!(" (version {})", shown(version)) };
-            lines.push(format!("the step {runs} again on revision {number}{version} in {}", count(sessions)));
+            lines.push(format!("the step {runs} again on {} in {}", text::version(version, *number), count(sessions)));
         }
         if !self.parents.is_empty() {
             lines.push(

@@ -119,7 +119,7 @@ def test_a_large_bundle_needs_the_blob_store_and_leaves_it_with_its_revision(hos
 
     host.stop("agent")
     host.start_agent("agent", "--blobs", f"file://{host.directory}/blobs")
-    assert "revision 1" in host.cli("deploy", file).stdout
+    assert "deployed large, version code-" in host.cli("deploy", file).stdout
     assert not host.json("deploy", file)["created"]
     assert host.result("large")["text"] == 7 << 20
     [uploads] = host.directory.glob("blobs/*-apps/uploads")

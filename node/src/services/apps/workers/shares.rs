@@ -83,6 +83,9 @@ impl<'a> Planner<'a> {
         let rollout = apps.rollout(&request.app).cloned().unwrap_or_default();
         let role = &request.role;
         let known: Vec<&str> = registration::protocol_roles(&latest.spec).collect();
+        if !role.is_empty() && known.is_empty() {
+            return Err(RequestError::invalid("an app without a protocol is one service\nhint: omit `--role`"));
+        }
         if !role.is_empty() && !known.contains(&role.as_str()) {
             return Err(unknown_role(role, &known).into());
         }
@@ -133,6 +136,12 @@ impl<'a> Planner<'a> {
         let v1::ReleaseRequest { app, version, .. } = self.request;
         let is_uploaded = self.uploaded().any(|other| other == *version);
         if !is_uploaded && !self.has_workers(version) {
+            let mut others = self.services.iter().filter(|service| service.name() == version);
+            if let Some(role) = others.find_map(|service| service.roles.first()) {
+                return Err(RequestError::invalid(format!(
+                    "version `{version}` belongs to another service of app `{app}`\nhint: add `--role {role}`"
+                )));
+            }
             return Err(RequestError::invalid(format!(
                 "version `{version}` of app `{app}` has no workers, and is not deployed\n\
                  hint: start its workers first; `rekindle app workers {app}` lists the versions"
