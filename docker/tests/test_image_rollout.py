@@ -109,8 +109,10 @@ def test_a_rollout_and_its_undoing_strand_no_session(compose: Callable[..., str]
 
         until(is_settled, f"{sessions} sessions to wait on {tag}")
 
-    def roll_out(tag: str, sessions: int) -> None:
+    def roll_out(tag: str, sessions: int, *, is_rollback: bool = False) -> None:
         compose("up", "-d", "--scale", "worker=2", "worker", WORKER_TAG=tag)
+        if is_rollback:
+            until(lambda: admin.run("app", "release", "shop", tag).returncode == 0, f"workers of {tag}")
         wait_on(tag, sessions)
 
     roll_out("v1", 0)
@@ -121,7 +123,7 @@ def test_a_rollout_and_its_undoing_strand_no_session(compose: Callable[..., str]
         for order in orders:
             order.send("pay")
         wait_on("v2", SESSIONS)
-        roll_out("v1", SESSIONS)
+        roll_out("v1", SESSIONS, is_rollback=True)
         for order in orders:
             order.send("ship")
         for order in orders:
