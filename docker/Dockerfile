@@ -1,6 +1,6 @@
 # Two ways to the same image. `built` compiles from source; `prebuilt` takes binaries from docker/bin, for machines
 # whose engine reaches no registry. It comes first: the classic builder builds every stage up to its target.
-ARG RUST_IMAGE=rust:1.95-bookworm
+ARG RUST_IMAGE=rust:1.100-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
 # With Python for apps, and nft for experiments with the network.

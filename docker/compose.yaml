@@ -23,7 +23,7 @@ services:
       dockerfile: docker/Dockerfile
       target: ${REKINDLE_TARGET:-built}
       args:
-        RUST_IMAGE: ${RUST_IMAGE:-rust:1.95-bookworm}
+        RUST_IMAGE: ${RUST_IMAGE:-rust:1.100-bookworm}
         RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
     command: [node, start, --id, "1", --listen, "0.0.0.0:7101", --peers, "1=node1:7101,2=node2:7102,3=node3:7103", --data-dir, /data/node, --metrics, "0.0.0.0:9101", --insecure]
     environment: {REKINDLE_ENDPOINTS: "127.0.0.1:7101"}

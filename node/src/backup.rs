@@ -340,7 +340,7 @@ fn contents(header: Header, state: &StateMachine, state_end: u64) -> Contents {
         state_end,
         level: state.level(),
         cluster: header.cluster,
-        identity: header.identity.map(|identity| identity.to_string()).unwrap_or_default(),
+        identity: header.identity.map_or_default(|identity| identity.to_string()),
         index: header.index,
         saved_at_ms: state.app_time().0,
         release: header.release,

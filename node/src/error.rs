@@ -309,7 +309,7 @@ pub enum Refusal {
     #[error(
         "node {id} was removed from the cluster{}\n\
          hint: the directory {} is no longer needed; to rejoin, start a node on an empty directory with --join",
-        by.map(|by| format!(", according to node {by}")).unwrap_or_default(),
+        by.map_or_default(|by| format!(", according to node {by}")),
         folder.display()
     )]
     Removed {

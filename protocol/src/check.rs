@@ -163,7 +163,7 @@ impl Program {
     /// The errors of one protocol.
     pub(crate) fn findings(&self, id: ProtocolId, options: CheckOptions) -> Report {
         let checked = self.accepted(id, &Participation::of(self), &mut CallBudget::default(), options);
-        checked.err().map(|findings| self.report(findings).errors()).unwrap_or_default()
+        checked.err().map_or_default(|findings| self.report(findings).errors())
     }
 
     /// Checks one protocol, also with its patches off. Returns the warnings too.

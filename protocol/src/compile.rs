@@ -83,7 +83,7 @@ impl Program {
         });
         let mut notes = notes.map_err(|errors| self.report(errors))?;
         let global = expand(self, id, Sizing::exact(sizes), &mut CallBudget::default());
-        notes.extend(global.map(|global| global.warnings).unwrap_or_default());
+        notes.extend(global.map_or_default(|global| global.warnings));
         Ok(Releases { newest, older, notes: self.report(notes) })
     }
 

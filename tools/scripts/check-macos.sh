@@ -6,7 +6,7 @@ set -eu
 mkdir -p "$1"
 directory=$(realpath "$1")
 target=aarch64-apple-darwin
-"$(dirname "$0")/install-conda.sh" "$directory/rust" rust=1.96 "rust-std-$target=1.96"
+"$(dirname "$0")/install-conda.sh" "$directory/rust" rust=1.100 "rust-std-$target=1.100"
 # Zig has the C headers of macOS.
 headers=$directory/zig/ziglang/lib/libc/include/any-macos-any
 [ -d "$headers" ] || python3 -m pip install --quiet --no-compile --target "$directory/zig" ziglang==0.15.2

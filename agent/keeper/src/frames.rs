@@ -21,7 +21,7 @@ const MAX_MESSAGE_BYTES: usize = 8 << 20;
 
 /// Sends a message with file descriptors.
 pub(crate) fn send<T: Serialize>(socket: &UnixStream, message: &T, files: &[BorrowedFd<'_>]) -> io::Result<()> {
-    send_bytes(socket, &postcard::to_stdvec(message).map_err(io::Error::other)?, files)
+    send_bytes(socket, &postcard::to_vec(message).map_err(io::Error::other)?, files)
 }
 
 /// Sends a message that is already encoded.

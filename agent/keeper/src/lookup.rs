@@ -71,7 +71,7 @@ impl SearchPath {
         SearchPath {
             deployment: folder.to_owned(),
             beside_binary: binary.as_deref().and_then(Path::parent).map(Path::to_owned),
-            path: path.map(|path| std::env::split_paths(path).collect()).unwrap_or_default(),
+            path: path.map_or_default(|path| std::env::split_paths(path).collect()),
         }
     }
 

@@ -145,7 +145,7 @@ impl CodeDir {
 
     fn prepare(&self, prepared: &mut Prepared, role: Option<&RoleSettings>) -> io::Result<Launch> {
         let (secrets, mask) = Mask::load(&self.spec, role).map_err(io::Error::other)?;
-        let limits = role.map(|role| role.limits.clone()).unwrap_or_default();
+        let limits = role.map_or_default(|role| role.limits.clone());
         let root = self.directory(prepared)?;
         let directory = if prepared.bundle.is_some() { working_directory(&root)? } else { root.clone() };
         let own = role.map(|role| &role.command).filter(|own| !own.is_empty());

@@ -117,7 +117,7 @@ impl WorkerTask {
         let launch = self.kill.run_until_cancelled(self.code.launch(self.role)).await;
         let mut launch = launch.ok_or("it was stopped while its code was being installed")??;
         let settings = self.role.and_then(|role| self.code.spec.roles.get(role));
-        let request = settings.map(|role| role.resources.clone()).unwrap_or_default();
+        let request = settings.map_or_default(|role| role.resources.clone());
         let held = self.kill.run_until_cancelled(self.environment.inventory.take(&request)).await;
         let held = held.ok_or("it was stopped while it waited for its resources")??;
         launch.environment.extend(held.variable());
@@ -278,10 +278,7 @@ pub(crate) fn describe_end(end: Option<End>) -> String {
     match end {
         Some(End::Status(status)) => format!("exited with status {status}"),
         Some(End::Signal(signal)) => {
-            format!(
-                "was killed by signal {signal}{}",
-                signal_name(signal).map(|it| format!(" ({it})")).unwrap_or_default()
-            )
+            format!("was killed by signal {signal}{}", signal_name(signal).map_or_default(|it| format!(" ({it})")))
         }
         Some(End::OutOfMemory { limit_bytes: Some(limit) }) => {
             format!("was killed because it ran out of memory at its limit of {}", rekindle_files::format_size(limit))

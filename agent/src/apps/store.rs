@@ -171,7 +171,7 @@ async fn report(outgoing: &Outgoing, found: &[Name]) {
 }
 
 async fn answer(outgoing: &Outgoing, request: u64, outcome: Result<Payload, String>) {
-    let body = outcome.as_ref().map(|payload| payload.data.clone()).unwrap_or_default();
+    let body = outcome.as_ref().map_or_default(|payload| payload.data.clone());
     let outcome = outcome.map(|payload| payload.content_type);
     drop(outgoing.send((FromStore::Done { request, outcome }, body)).await);
 }

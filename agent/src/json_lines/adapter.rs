@@ -89,7 +89,7 @@ struct Outbox {
 
 impl Outbox {
     fn frame(&mut self, header: FromWorker, value: Option<&RawValue>) {
-        let body = value.map(|value| Bytes::copy_from_slice(value.get().as_bytes())).unwrap_or_default();
+        let body = value.map_or_default(|value| Bytes::copy_from_slice(value.get().as_bytes()));
         self.spent += credit_cost(&header, &body);
         self.outputs.push(Output::Frame(header, body));
     }
@@ -308,7 +308,7 @@ impl Adapter {
             Some(family) => (1..=family.size).map(|index| format!("{name}[{index}]")).collect(),
             None => vec![name.clone()],
         };
-        let state = self.state().map(|state| state.name.clone()).unwrap_or_default();
+        let state = self.state().map_or_default(|state| state.name.clone());
         let next = self.next_events();
         let line_bytes = self.spec.line_bytes;
         let start = Start {
@@ -357,7 +357,7 @@ impl Adapter {
     }
 
     fn next_events(&self) -> Vec<String> {
-        self.course.as_ref().zip(self.state()).map(|(course, state)| course.events(state)).unwrap_or_default()
+        self.course.as_ref().zip(self.state()).map_or_default(|(course, state)| course.events(state))
     }
 
     /// Whether the role is known to have no event left.

@@ -183,7 +183,7 @@ impl Link {
             cluster: self.identity.cluster().to_vec(),
             highest_level: Level::HIGHEST.0,
             load: self.measure_load(),
-            blobs: self.blobs.as_ref().map(Blobs::url).unwrap_or_default().to_owned(),
+            blobs: self.blobs.as_ref().map_or_default(Blobs::url).to_owned(),
             key: rekindle_net::encryption::fingerprint(),
             exiting: false,
         }
@@ -296,7 +296,7 @@ impl Link {
         let renew = v1::Renew {
             number: self.lease.renew(Moment::now()),
             load: self.measure_load(),
-            key_problem: self.blobs.as_ref().map(Blobs::key_problem).unwrap_or_default(),
+            key_problem: self.blobs.as_ref().map_or_default(Blobs::key_problem),
         };
         place.send(v1::AgentMessage { kind: Some(AgentMessageKind::Renew(renew)) });
     }

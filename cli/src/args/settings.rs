@@ -69,10 +69,10 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
         // The warnings would be about the demo's own kills, which it reports itself.
         "error".clone_into(&mut cli.global.log);
     }
-    let keys = from_file.map(|file| file.keys).unwrap_or_default();
+    let keys = from_file.map_or_default(|file| file.keys);
     // To look them up takes longer than most commands run.
     let configured = inner(&matches).filter(|(path, _)| path.last().is_some_and(|verb| verb == CONFIG));
-    cli.settings = configured.map(|(path, matches)| settings(&path, matches, &keys)).unwrap_or_default();
+    cli.settings = configured.map_or_default(|(path, matches)| settings(&path, matches, &keys));
     Ok(cli)
 }
 

@@ -94,8 +94,7 @@ fn row(argument: &clap::Arg) -> String {
     let value = argument
         .get_value_names()
         .filter(|_| argument.get_action().takes_values())
-        .map(|names| format!("<{}>", names.join("> <")))
-        .unwrap_or_default();
+        .map_or_default(|names| format!("<{}>", names.join("> <")));
     let name = match (argument.get_short(), argument.get_long()) {
         (Some(short), Some(long)) => format!("-{short}, --{long} {value}"),
         (None, Some(long)) if argument.is_require_equals_set() => format!("--{long}[={value}]"),
@@ -109,7 +108,7 @@ fn row(argument: &clap::Arg) -> String {
     } else {
         format!("`{}`", defaults.join(","))
     };
-    let mut meaning = argument.get_help().map(ToString::to_string).unwrap_or_default();
+    let mut meaning = argument.get_help().map_or_default(ToString::to_string);
     let values: Vec<_> = argument
         .get_possible_values()
         .iter()

@@ -92,12 +92,12 @@ fn table(apps: &[v1::AppInfo]) -> String {
         vec![
             app.name.clone(),
             version,
-            latest.map(|latest| text::time(latest.deployed_ms)).unwrap_or_default(),
+            latest.map_or_default(|latest| text::time(latest.deployed_ms)),
             app.revisions.iter().map(|revision| revision.sessions).sum::<u64>().to_string(),
             // `app.queued` lacks the sessions that wait for an agent or a worker.
             app.sessions.get("queued").copied().unwrap_or(app.queued).to_string(),
             times.collect::<Vec<_>>().join(", "),
-            latest.map(|latest| latest.workflows.join(", ")).unwrap_or_default(),
+            latest.map_or_default(|latest| latest.workflows.join(", ")),
         ]
     });
     tabulate(&["APP", "VERSION", "DEPLOYED", "SESSIONS", "QUEUED", "SCHEDULES", "WORKFLOWS"], rows)

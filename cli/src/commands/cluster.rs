@@ -100,7 +100,7 @@ fn text(status: &Status) -> String {
         "MAX LEVEL",
     ];
     let nodes = tabulate(&heads, status.nodes.iter().map(row));
-    let verdict = status.verdict.as_ref().map(|verdict| verdict.text() + "\n\n").unwrap_or_default();
+    let verdict = status.verdict.as_ref().map_or_default(|verdict| verdict.text() + "\n\n");
     format!("{head}{verdict}{nodes}\n{}{}", agent::table(&status.agents), keys::table(status))
 }
 

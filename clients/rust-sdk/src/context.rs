@@ -11,6 +11,7 @@ mod source;
 mod tests;
 mod web;
 
+use std::convert::Infallible;
 use std::fmt;
 use std::panic::Location;
 use std::pin::pin;
@@ -19,7 +20,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::channel::oneshot;
 use futures::future::{Either, select};
-use rand::RngCore;
+use rand::{Rng, TryRng};
 
 pub use self::family::Family;
 pub use self::signals::{Callback, Request, Signal};
@@ -325,14 +326,14 @@ impl Context {
     /// Inside a step or a spawned task.
     #[track_caller]
     pub fn random(&self) -> f64 {
-        rand::Rng::random(&mut self.rng())
+        rand::RngExt::random(&mut self.rng())
     }
 
-    /// A generator for the `rand` crate, which yields the same values on replay. Not for secrets.
+    /// A generator for version 0.10 of the `rand` crate, which yields the same values on replay. Not for secrets.
     ///
     /// It panics when used inside a step or a spawned task.
     #[track_caller]
-    pub fn rng(&self) -> impl RngCore + Send + '_ {
+    pub fn rng(&self) -> impl Rng + Send + '_ {
         let is_from_prologue = self.instance.state().requests.progress.is_in_prologue();
         Generator(self, Site { location: Location::caller(), is_held: is_from_prologue })
     }
@@ -503,16 +504,18 @@ impl Drop for Sleeping<'_> {
 struct Generator<'a>(&'a Context, Site);
 
 #[expect(clippy::cast_possible_truncation, reason = "any part of the bits is random")]
-impl RngCore for Generator<'_> {
-    fn next_u32(&mut self) -> u32 {
-        self.next_u64() as u32
+impl TryRng for Generator<'_> {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok(self.next_u64() as u32)
     }
 
-    fn next_u64(&mut self) -> u64 {
-        self.0.draw(self.1) as u64
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        Ok(self.0.draw(self.1) as u64)
     }
 
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        rand::rand_core::impls::fill_bytes_via_next(self, bytes);
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+        rand::rand_core::utils::fill_bytes_via_next_word(bytes, || self.try_next_u64())
     }
 }

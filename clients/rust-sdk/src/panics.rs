@@ -23,7 +23,7 @@ pub(crate) fn record_locations() {
 pub(crate) async fn catch<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     AssertUnwindSafe(future).catch_unwind().await.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
-        let location = LOCATION.take().map(|location| format!(" at {location}")).unwrap_or_default();
+        let location = LOCATION.take().map_or_default(|location| format!(" at {location}"));
         Err(format!("panicked{location}: {}", text.unwrap_or("no message")).into())
     })
 }

@@ -101,7 +101,7 @@ impl Tracker {
         let is_saved_next = message.is_some() && self.stateless.contains(declared_name(role));
         let trail = progress.trails.entry(role.clone()).or_default();
         trail.events += 1;
-        trail.elapsed = progress.started.map(|started| started.elapsed()).unwrap_or_default();
+        trail.elapsed = progress.started.map_or_default(|started| started.elapsed());
         trail.messages.extend(message.filter(|_| progress.records_messages));
         let point = Point { role: role.clone(), events: trail.events };
         progress.has_reached_limit = progress.limit.as_ref() == Some(&point);

@@ -83,7 +83,7 @@ fn certificate_expiry(transport: &Transport) -> String {
     let Some(certificates) = transport.certificates() else { return String::new() };
     let samples = [("own", &certificates.chain), ("ca", &certificates.authorities)].map(|(kind, all)| {
         let first = all.iter().filter_map(|certificate| der::not_after(certificate)).min();
-        first.map(|seconds| format!("{NAME}{{certificate=\"{kind}\"}} {seconds}\n")).unwrap_or_default()
+        first.map_or_default(|seconds| format!("{NAME}{{certificate=\"{kind}\"}} {seconds}\n"))
     });
     format!("# HELP {NAME} When the first certificate in use expires.\n# TYPE {NAME} gauge\n{}", samples.concat())
 }

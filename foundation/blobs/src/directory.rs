@@ -68,7 +68,7 @@ impl Directory {
     pub(super) async fn write(&self, path: &str, from: &mut Reader, limit: u64) -> Result<ContentDigest, CopyError> {
         let (root, whole) = (self.root.clone(), self.root.join(path));
         let part = whole.with_added_extension("part");
-        let (folder, draft) = (whole.parent().map(Path::to_owned).unwrap_or_default(), part.clone());
+        let (folder, draft) = (whole.parent().map_or_default(Path::to_owned), part.clone());
         let made = blocking(move || {
             create_directories(&root, &folder)?;
             ignore_missing(fs::remove_file(&draft))?;

@@ -18,7 +18,7 @@ pub(super) fn describe(error: &(dyn Error + 'static)) -> String {
     }
     if let Some(code) = element(&text, "Code") {
         let request = text.split('<').next().unwrap_or_default().trim_end().trim_end_matches(':');
-        let message = element(&text, "Message").map(|message| format!(": {message}")).unwrap_or_default();
+        let message = element(&text, "Message").map_or_default(|message| format!(": {message}"));
         text = format!("{code}{message} ({request})");
     }
     printable::excerpt(&text.split_whitespace().collect::<Vec<_>>().join(" "), MAX_CHARS)

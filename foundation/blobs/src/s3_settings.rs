@@ -22,6 +22,7 @@ pub(super) fn client(bucket: &str, variables: impl IntoIterator<Item = (String, 
         return Err(format!("`{}` is not a bucket name: use letters, digits, `.`, `-` and `_`", bucket.escape_debug()));
     }
     // Fails only if it is installed already.
+    #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but the alternative is a large C library")]
     drop(tokio_rustls::rustls::crypto::ring::default_provider().install_default());
     let mut options = ClientOptions::new().with_timeout_disabled().with_read_timeout(READ_TIMEOUT);
     let mut settings = Vec::new();

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
 
-use rand::RngCore;
+use rand::Rng;
 use subtle::ConstantTimeEq;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 use tonic::metadata::{Ascii, MetadataValue};
@@ -113,9 +113,8 @@ impl ClusterSecret {
         let mut bytes = [0; SECRET_BYTES];
         rand::rng().fill_bytes(&mut bytes);
         let mut text = [0; SECRET_HEX_DIGITS];
-        for (digits, byte) in text.chunks_exact_mut(2).zip(bytes) {
-            digits[0] = digit(byte >> 4);
-            digits[1] = digit(byte & 0xf);
+        for (digits, byte) in text.as_chunks_mut().0.iter_mut().zip(bytes) {
+            *digits = [digit(byte >> 4), digit(byte & 0xf)];
         }
         ClusterSecret(Arc::new(text), None)
     }

@@ -336,7 +336,7 @@ fn tls_connector(tls: Arc<Tls>, logs_errors: bool) -> ServiceFn<impl Fn(Uri) -> 
             };
             let Some(reason) = errors::why(&error) else { return Err(error) };
             if logs_errors && tls.log_throttle.is_due(reason) {
-                let peer = uri.authority().map(ToString::to_string).unwrap_or_default();
+                let peer = uri.authority().map_or_default(ToString::to_string);
                 tracing::warn!(peer, reason, "cannot establish a connection");
             }
             Err(errors::refusal(reason))

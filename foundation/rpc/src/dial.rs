@@ -230,7 +230,7 @@ impl Dial for Dialer {
                     let named = status.nodes.iter().find(|node| node.id == status.leader_id);
                     round.named.extend(named.and_then(|node| normalise(&node.endpoint).ok()));
                     round.errors.push(format!("{}: does not lead", asked.endpoint));
-                    round.follower = round.follower.or(Some(asked).filter(|_| named.is_some()));
+                    round.follower = round.follower.or(named.is_some().then_some(asked));
                 }
                 Err(ProbeError { text, refusal, rejected }) => {
                     round.errors.push(text);

@@ -197,7 +197,7 @@ async fn raise(site: &Cluster) -> Result<u32> {
         }
     });
     let raised = raised.await;
-    let level = raised.with_context(|| refused.map(|refused| refused.to_string()).unwrap_or_default())?;
+    let level = raised.with_context(|| refused.map_or_default(|refused| refused.to_string()))?;
     ensure!(level > 1, "the feature level is still 1");
     within("the feature level is not in force on all nodes", async || {
         let said = client.statuses(false).await;

@@ -124,7 +124,7 @@ impl<P: Iterator<Item = io::Result<Bytes>>> FileWriter<P> {
     }
 
     fn take_state(&mut self) -> Bytes {
-        self.view.take().map(|view| view.snapshot().into()).unwrap_or_default()
+        self.view.take().map_or_default(|view| view.snapshot().into())
     }
 }
 

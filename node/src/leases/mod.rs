@@ -124,7 +124,7 @@ impl Leases {
 
     /// The URL of a holder's blob store; empty if none is known.
     pub(crate) fn blobs(&self, holder: &Holder) -> String {
-        lock(&self.leases).get(holder).map(|lease| lease.blobs.clone()).unwrap_or_default()
+        lock(&self.leases).get(holder).map_or_default(|lease| lease.blobs.clone())
     }
 
     pub(crate) fn note_key(&self, holder: &Holder, fingerprint: String) {
@@ -141,7 +141,7 @@ impl Leases {
     }
 
     pub(crate) fn key(&self, holder: &Holder) -> AgentKey {
-        lock(&self.leases).get(holder).map(|lease| lease.key.clone()).unwrap_or_default()
+        lock(&self.leases).get(holder).map_or_default(|lease| lease.key.clone())
     }
 
     /// Refuses further renewals. The lease still runs to its end, because the holder may rely on it until then.

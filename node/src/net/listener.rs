@@ -141,7 +141,10 @@ fn purpose(read: &[u8]) -> Option<Purpose> {
     }
     let settings = frame.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + length)?;
     let is_node = settings
-        .chunks_exact(6)
+        .as_chunks::<6>()
+        .0
+        .iter()
+        .map(|setting| &setting[..])
         .any(|mut setting| setting.get_u16() == MAX_HEADER_LIST_SIZE && setting.get_u32() == NODE_HEADER_LIST_SIZE);
     Some(if is_node { Purpose::Nodes } else { Purpose::Clients })
 }

@@ -110,7 +110,7 @@ impl LeaderActivity {
 
     /// Whether candidacy is suspended at this check.
     fn is_suspended(&self) -> bool {
-        self.suspended.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |checks| checks.checked_sub(1)).is_ok()
+        self.suspended.try_update(Ordering::Relaxed, Ordering::Relaxed, |checks| checks.checked_sub(1)).is_ok()
     }
 
     /// Whether this node is in contact with a leader that has a quorum.

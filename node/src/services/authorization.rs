@@ -130,7 +130,7 @@ fn deployed(request: Option<&v1::DeployRequest>) -> Resource<'static> {
         name: String,
     }
     let manifest = request.and_then(|request| serde_json::from_str::<Manifest>(&request.manifest).ok());
-    Resource::Other(manifest.map(|manifest| manifest.name).unwrap_or_default().into())
+    Resource::Other(manifest.map_or_default(|manifest| manifest.name).into())
 }
 
 fn erased(request: &v1::EraseSessionsRequest) -> Resource<'static> {

@@ -91,7 +91,7 @@ impl ClusterService {
 
     /// The cluster's identity; empty if it has none.
     pub(super) fn identity(&self) -> Vec<u8> {
-        self.members.participation.affiliation().identity().map(ClusterIdentity::to_wire).unwrap_or_default()
+        self.members.participation.affiliation().identity().map_or_default(ClusterIdentity::to_wire)
     }
 
     pub(super) async fn before_reading(&self, stale: bool) -> Result<(), RequestError> {

@@ -209,7 +209,7 @@ impl StreamBuffers {
 
     pub(crate) fn after(&self, session: Generation, cursor: u64) -> Vec<(u64, StreamEvent)> {
         let buffers = lock(&self.0);
-        buffers.sessions.get(&session).map(|buffer| events_after(&buffer.events, cursor).collect()).unwrap_or_default()
+        buffers.sessions.get(&session).map_or_default(|buffer| events_after(&buffer.events, cursor).collect())
     }
 
     /// The events of a session and its descendants, in the order of their cursors. The session's own have no descendant.

@@ -269,7 +269,7 @@ fn is_empty(disk: &dyn Disk) -> io::Result<bool> {
 
 /// Writes the identity file atomically and durably.
 fn write_identity(folder: &Path, own: &str, key: Option<&DataKey>) -> io::Result<()> {
-    let first_line = key.map(|key| format!("{KEY_PREFIX}{}\n", key.wrapped)).unwrap_or_default();
+    let first_line = key.map_or_default(|key| format!("{KEY_PREFIX}{}\n", key.wrapped));
     rekindle_files::replace(&folder.join(IDENTITY), (first_line + own).as_bytes())
 }
 

@@ -49,7 +49,7 @@ impl v1::AppListRequest {
 }
 
 pub fn payload(wire: Option<v1::Payload>) -> Payload {
-    wire.map(|v1::Payload { content_type, data }| Payload { content_type, data }).unwrap_or_default()
+    wire.map_or_default(|v1::Payload { content_type, data }| Payload { content_type, data })
 }
 
 pub fn action(number: i32) -> Result<Action, RequestError> {
@@ -166,7 +166,7 @@ fn with_listed_steps(brief: Summary, listed: Vec<AffectedStep>, names: &rollback
 
 pub fn session(brief: Summary, details: Details) -> v1::AppSession {
     let roles = &details.roles;
-    let name = |role: RoleId| roles.get(role.index()).map(|role| role.name.clone()).unwrap_or_default();
+    let name = |role: RoleId| roles.get(role.index()).map_or_default(|role| role.name.clone());
     let question = |role: &RoleDetails, question: &Question| v1::AppQuestion {
         number: question.number,
         sender: name(question.from),

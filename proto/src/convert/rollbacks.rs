@@ -9,7 +9,7 @@ use crate::v1;
 pub type Roles<'a> = [(&'a str, bool)];
 
 fn name(roles: &Roles<'_>, role: RoleId) -> String {
-    roles.get(role.index()).map(|(name, _)| (*name).to_owned()).unwrap_or_default()
+    roles.get(role.index()).map_or_default(|(name, _)| (*name).to_owned())
 }
 
 pub fn rollback(rollback: &Rollback, roles: &Roles<'_>) -> v1::AppRollback {

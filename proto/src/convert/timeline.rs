@@ -35,7 +35,7 @@ pub fn timeline(recorded: &Timeline, borrowed: Vec<Entry>, session: &v1::AppSess
     let requested = |time_ms: u64| {
         let mut rollbacks =
             session.rollbacks.iter().filter(|it| ["rewind", "repair", "fork"].contains(&it.origin.as_str()));
-        rollbacks.find(|it| it.time_ms == time_ms).map(|it| it.origin.clone()).unwrap_or_default()
+        rollbacks.find(|it| it.time_ms == time_ms).map_or_default(|it| it.origin.clone())
     };
     let recoveries = session.recoveries.iter().map(|it| Row {
         error: it.cause.clone(),
@@ -150,7 +150,7 @@ struct Rows<'a> {
 
 impl Rows<'_> {
     fn name(&self, role: RoleId) -> String {
-        self.roles.get(role.index()).map(|role| role.name.clone()).unwrap_or_default()
+        self.roles.get(role.index()).map_or_default(|role| role.name.clone())
     }
 
     fn add(&mut self, Entry { time, role, position, kind }: Entry) {

@@ -133,7 +133,7 @@ impl<'a> Conversation<'a> {
         let (machine, cursor) = (&self.network.roles[to.index()], &cursors[to.index()]);
         let fork = cursor.find(machine, Direction::Receive, from, label).and_then(|it| it.lane());
         let quorum = fork.and_then(|(fork, _)| machine.node(cursor.state()).forks[fork].quorum);
-        let quorum = quorum.map(|count| format!("{count} of ")).unwrap_or_default();
+        let quorum = quorum.map_or_default(|count| format!("{count} of "));
         let mut fallbacks = cursors[from.index()].fallbacks(&self.network.roles[from.index()]).iter();
         let fallback = fallbacks.find(|it| it.sends[0].label == label);
         let separator = fallback.map_or("or".to_owned(), |it| format!("or {}", it.trigger.source()));

@@ -122,7 +122,7 @@ impl Summaries<'_> {
                         if !around.contains(&target) {
                             continue;
                         }
-                        let outer = self.loops.get(&target).map(|outer| outer.needs.clone()).unwrap_or_default();
+                        let outer = self.loops.get(&target).map_or_default(|outer| outer.needs.clone());
                         if let Some(inner) = self.loops.get_mut(&node) {
                             for (role, at) in outer.into_iter().filter(|(role, _)| !given.contains(role)) {
                                 inner.needs.entry(role).or_insert(at);

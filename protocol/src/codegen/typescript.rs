@@ -30,7 +30,7 @@ pub fn module(network: &Network, source: &str, types: Option<&str>) -> String {
     }
     let body = blocks.join("\n\n");
     let import = types.filter(|_| [" types.", "[types.", "<types."].iter().any(|used| body.contains(used)));
-    let import = import.map(|module| format!("\nimport type * as types from {module:?};\n")).unwrap_or_default();
+    let import = import.map_or_default(|module| format!("\nimport type * as types from {module:?};\n"));
     let sizes: Vec<String> = network.sizes().iter().map(|(name, size)| format!("--size {name}={size}")).collect();
     let note = format!("// Some name members by their index, and hold only for {}.\n", sizes.join(" "));
     format!(

@@ -69,7 +69,7 @@ pub(super) fn follow<'a>(old: &'a Network, pasts: &[&'a RolePast]) -> Result<Jou
 impl RolePast {
     /// The messages that the role had sent and received at its checkpoint.
     pub(super) fn counts(&self) -> (Counts, Counts) {
-        self.checkpoint.as_ref().map(|it| (it.sent.clone(), it.received.clone())).unwrap_or_default()
+        self.checkpoint.as_ref().map_or_default(|it| (it.sent.clone(), it.received.clone()))
     }
 }
 

@@ -51,7 +51,7 @@ pub(super) fn renumber(
                 .position(|fallback| is_same_branch(done, fallback, &before, (journal, machine), &steps)),
         };
         let Some(index) = index.and_then(|index| u16::try_from(index).ok()) else {
-            let did = done.actions.first().map(|action| described(new, action, true)).unwrap_or_default();
+            let did = done.actions.first().map_or_default(|action| described(new, action, true));
             let place = if matches!(step, Step::Received { .. }) { "quorum" } else { "branch" };
             return Err(misfit(format!("has {did} in a {place} that the new protocol has changed")));
         };

@@ -156,7 +156,7 @@ impl<'a> Sizing<'a> {
         } else {
             format!("the families are {}", listed(names.into_iter()))
         };
-        let span = protocols.first().map(|protocol| protocol.name.span).unwrap_or_default();
+        let span = protocols.first().map_or_default(|protocol| protocol.name.span);
         let message = format!("a size is given for `{}`, which is not a family", key.escape_debug());
         Err(Diagnostic::new(Code::FamilySize, span, message).hint(hint))
     }

@@ -30,7 +30,7 @@ impl Program {
 
     /// The patches of the protocol of that name, or of the only one that is not `aux`, including those in the protocols that it calls.
     pub fn patches(&self, protocol: Option<&str>) -> Vec<String> {
-        self.choose(protocol).map(|id| self.patches_of(id)).unwrap_or_default()
+        self.choose(protocol).map_or_default(|id| self.patches_of(id))
     }
 
     /// The sets of patches that an older session may have off, smallest first.

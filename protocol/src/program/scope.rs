@@ -142,7 +142,7 @@ impl Scope {
 
     /// Whether a name belongs to a module that was not found, which has already been reported.
     pub(super) fn belongs_to_failed_import(&self, name: &QName) -> bool {
-        let prefix = name.parts.split_last().map(|(_, prefix)| prefix).unwrap_or_default();
+        let prefix = name.parts.split_last().map_or_default(|(_, prefix)| prefix);
         !self.failed.is_empty() && self.failed.contains(&prefix.iter().map(|part| part.name).collect::<Vec<_>>())
     }
 

@@ -69,7 +69,7 @@ impl Network {
             && let Some(family) = self.family(declared_name(self.role_name(action.peer)))
             && family.members.len() == fork.lanes.len()
         {
-            let quorum = fork.quorum.map(|quorum| format!("{quorum} of ")).unwrap_or_default();
+            let quorum = fork.quorum.map_or_default(|quorum| format!("{quorum} of "));
             return vec![(self.event(action, Some(&format!("{quorum}{}[*]", family.name))), fork.join)];
         }
         let lanes = runs.iter().map(|run| match run {

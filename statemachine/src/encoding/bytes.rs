@@ -3,6 +3,7 @@
 //! Decoding rejects unknown versions, and allocates at most a small multiple of the input size.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
@@ -99,8 +100,10 @@ impl Output<'_> {
 
 impl Flavor for Output<'_> {
     type Output = Vec<u8>;
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
-    fn try_extend(&mut self, mut bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, mut bytes: &[u8]) -> Result<(), Infallible> {
         while let Some(take) = &mut self.take
             && self.buffer.len() + bytes.len() > CHUNK_BYTES
         {
@@ -114,7 +117,7 @@ impl Flavor for Output<'_> {
         Ok(())
     }
 
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         if self.buffer.len() == CHUNK_BYTES {
             return self.try_extend(&[byte]);
         }
@@ -122,7 +125,7 @@ impl Flavor for Output<'_> {
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<Vec<u8>> {
+    fn finalize(self) -> Result<Vec<u8>, Infallible> {
         Ok(self.buffer)
     }
 }

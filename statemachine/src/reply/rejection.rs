@@ -98,7 +98,7 @@ pub enum Rejection {
     #[error(
         "session `{session}` {outcome}{}, and its name is taken until it is deleted: delete it, or choose another \
          name",
-        .reason.as_ref().map(|reason| format!(" ({})", reason.shown)).unwrap_or_default()
+        .reason.as_ref().map_or_default(|reason| format!(" ({})", reason.shown))
     )]
     NameTaken {
         /// The name.

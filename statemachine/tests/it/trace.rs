@@ -89,7 +89,7 @@ pub(crate) fn order(order: &Order, image: Option<&Image>) -> String {
     let stable = stable + &saves.collect::<String>();
     let leaving =
         if order.leaving.is_empty() { String::new() } else { format!(" leaving={}", names(&order.leaving, image)) };
-    let every = order.save_every.map(|every| format!(" save_every={every}")).unwrap_or_default();
+    let every = order.save_every.map_or_default(|every| format!(" save_every={every}"));
     let stable = stable + &leaving + &every;
     let paused = matches!(&order.goal, Goal::Restore(restore) if restore.paused);
     let goal = if paused { format!("{goal} paused") } else { goal };
@@ -170,7 +170,7 @@ pub(crate) fn names(roles: &[RoleId], image: Option<&Image>) -> String {
 }
 
 pub(crate) fn phase(session: &Session) -> String {
-    let paused = session.paused.as_ref().map(|pause| format!(", paused: {}", pause.reason)).unwrap_or_default();
+    let paused = session.paused.as_ref().map_or_default(|pause| format!(", paused: {}", pause.reason));
     phase_alone(&session.phase) + &paused
 }
 
@@ -180,7 +180,7 @@ fn phase_alone(phase: &Phase) -> String {
         Phase::Restoring(_) => "restoring".to_owned(),
         Phase::Running => "running".to_owned(),
         Phase::Ended { outcome, reason, .. } => {
-            let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            let reason = reason.as_ref().map_or_default(|reason| format!(": {reason}"));
             format!("{}{reason}", format!("{outcome:?}").to_lowercase())
         }
     }

@@ -120,7 +120,7 @@ impl Twin {
 
     fn restored(&self) -> (StateMachine, u64) {
         let restore = |(bytes, index): &(Vec<u8>, u64)| (StateMachine::restore(bytes).expect("its snapshot"), *index);
-        self.snapshot.as_ref().map(restore).unwrap_or_default()
+        self.snapshot.as_ref().map_or_default(restore)
     }
 
     fn sweep(&mut self) {

@@ -233,7 +233,7 @@ impl Clusters {
     /// The total CPU time of a system's nodes, in milliseconds.
     fn busy_ms(&self, system: System) -> u64 {
         let me = i32::try_from(std::process::id()).unwrap_or_default();
-        let theirs = self.etcd.as_ref().map(Etcd::pids).unwrap_or_default();
+        let theirs = self.etcd.as_ref().map_or_default(Etcd::pids);
         let is_theirs = |pid: i32| u32::try_from(pid).is_ok_and(|pid| theirs.contains(&pid));
         let nodes = Process::all().filter(|process| process.parent == me);
         nodes.filter(|node| is_theirs(node.pid) == (system == System::Etcd)).map(|node| node.ticks * TICK_MS).sum()

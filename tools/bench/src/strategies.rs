@@ -23,7 +23,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_console::apps::random_id;
 use rekindle_console::runtime::block_on_agent;
 use rekindle_console::terminal::output::Output;

@@ -350,7 +350,7 @@ impl Host {
     ) -> Option<String> {
         let name = self.sessions.get(&session)?.session.network().role_name(role);
         let pid = self.pools.get(process).and_then(|process| process.pid);
-        let pid = pid.map(|pid| format!(", process {pid}")).unwrap_or_default();
+        let pid = pid.map_or_default(|pid| format!(", process {pid}"));
         let agent = self.delegation_of(process).map_or(&self.agent, |(_, delegation)| &delegation.share.host.agent.0);
         Some(format!("copy {seat} of role `{name}` (agent `{agent}`{pid})"))
     }

@@ -45,7 +45,7 @@ pub(super) fn follow_layout(
 ) {
     let hosted = host.sessions.get_mut(&session).filter(|hosted| hosted.epoch == epoch);
     let Some(spread) = hosted.map(|it| &mut it.spread).filter(|it| it.version <= version) else { return };
-    let layout = layout.map(|layout| *layout).unwrap_or_default();
+    let layout = layout.map_or_default(|layout| *layout);
     (spread.version, spread.unplaced) = (version, layout.unplaced);
     let mut ended = std::mem::take(&mut spread.sites);
     for mut delegation in layout.delegations {

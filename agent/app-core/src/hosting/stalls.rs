@@ -209,7 +209,7 @@ fn enforce_step_timeouts(
 fn log_stall(host: &mut Host, id: InstanceId, is_culprit: bool, stack: Option<&str>, now: EntryTime) -> Option<()> {
     let placed = host.instances.get(&id).filter(|_| host.stalls.warned.insert(id))?;
     let what = if is_culprit { "the role blocks the event loop" } else { "other code blocks the event loop" };
-    let place = stack.map(|stack| format!(", at:\n{stack}")).unwrap_or_default();
+    let place = stack.map_or_default(|stack| format!(", at:\n{stack}"));
     let text = format!(
         "{what} of its worker, which stalls every role in that process; move blocking calls to a thread, or set \
              `stall_timeout` to restart such a worker{place}"

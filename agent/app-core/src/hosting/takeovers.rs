@@ -66,7 +66,7 @@ fn begin_absence(host: &mut Host, id: InstanceId, absence: Absence, now: EntryTi
 
 /// Waits for the attempts that a newly assigned session has left in attached workers.
 pub(super) fn adopt_all(host: &mut Host, session: Generation, now: EntryTime) {
-    let roles = host.sessions.get(&session).map(|hosted| hosted.session.roles_with_grants()).unwrap_or_default();
+    let roles = host.sessions.get(&session).map_or_default(|hosted| hosted.session.roles_with_grants());
     for role in roles.into_iter().filter(|_| !Mutant::GrantsDieWithAgent.is_injected()) {
         adopt(host, session, role, now);
     }
@@ -121,7 +121,7 @@ fn reclaim(host: &mut Host, id: InstanceId, connection: ProcessId, now: EntryTim
         }
         session.holdings(role, 0).unwrap_or_default().attempts
     } else {
-        host.attached.absences.departed.get(&id).map(|holdings| holdings.attempts.clone()).unwrap_or_default()
+        host.attached.absences.departed.get(&id).map_or_default(|holdings| holdings.attempts.clone())
     };
     if attempts.is_empty() {
         host.lose(id, None, now);

@@ -30,7 +30,7 @@ impl Recorder {
     /// A worker's description of a step's arguments in parentheses, or nothing if it is not recorded.
     pub(crate) fn arguments(&self, preview: Option<&str>) -> String {
         let recorded = preview.filter(|_| self.records_arguments);
-        recorded.map(|text| format!("({})", bounded(text))).unwrap_or_default()
+        recorded.map_or_default(|text| format!("({})", bounded(text)))
     }
 
     pub(crate) fn step_started(&mut self, track: &Track, attempt: &Attempt, shown: &str, now: EntryTime) {

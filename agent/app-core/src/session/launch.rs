@@ -157,7 +157,7 @@ fn ledger(
         reference: Some(env.generation.0),
         uuids: calls.uuid_info(track.role),
         fork: lineage::info(track, &calls.state, &env.network, prompts),
-        callbacks: calls.state.effects_of(track.role).map(|it| it.callback_executions.clone()).unwrap_or_default(),
+        callbacks: calls.state.effects_of(track.role).map_or_default(|it| it.callback_executions.clone()),
         nondeterministic: track.is_nondeterministic(),
         settle: compensation.and_then(|it| match &it.duty {
             Duty::Settle(step) => Some(step.clone()),

@@ -24,7 +24,7 @@ pub(super) type Prompts = BTreeSet<(RoleId, u64)>;
 pub(super) fn first_restart(role: RoleId, state: &Rollbacks, network: &Network, epoch: Epoch) -> Option<Restart> {
     let fork = state.history.last().filter(|it| it.origin == Origin::Fork && epoch == FIRST_EPOCH)?;
     let cut = fork.cuts.iter().find(|cut| cut.role == role)?;
-    let name = |role: RoleId| network.roles.get(role.index()).map(|it| it.name.clone()).unwrap_or_default();
+    let name = |role: RoleId| network.roles.get(role.index()).map_or_default(|it| it.name.clone());
     Some(Restart::new(RestartKind::Rollback, &cut.reason.describe(name)))
 }
 
@@ -71,7 +71,7 @@ pub(super) fn recorded(track: &Track, end: u64, network: &Network, prompts: &Pro
     let peer = receivers.last();
     Recorded {
         answers,
-        peer: peer.map(|peer| network.role_name(*peer).to_owned()).unwrap_or_default(),
+        peer: peer.map_or_default(|peer| network.role_name(*peer).to_owned()),
         sends: receivers.iter().filter(|to| Some(*to) == peer).count(),
         ..Recorded::default()
     }

@@ -317,7 +317,7 @@ impl Session {
     }
 
     pub(crate) fn demand(&mut self, id: RoleId) -> Demand {
-        self.slots[id.index()].role.as_mut().map(places::demand).unwrap_or_default()
+        self.slots[id.index()].role.as_mut().map_or_default(places::demand)
     }
 
     /// Whether the role has steps, of which none has a place yet.

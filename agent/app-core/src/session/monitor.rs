@@ -37,7 +37,7 @@ pub(super) fn divergence(track: &Track, instance: &Instance, calls: &CallLog, ne
     let before = match track.recorded() {
         Some(Event::Sent { to, edge, .. }) => {
             let mut transitions = track.progress.cursor.transitions_with(track.machine(network), *to);
-            transitions.nth(usize::from(*edge)).map(|it| describe(network, it.edge)).unwrap_or_default()
+            transitions.nth(usize::from(*edge)).map_or_default(|it| describe(network, it.edge))
         }
         Some(Event::Received { from, .. }) => format!("receive from `{}`", network.role_name(*from)),
         Some(Event::Step(outcome)) => {

@@ -91,8 +91,7 @@ pub(super) fn suspend_stuck_drain(slots: &[Slot], env: &Env, reporter: &mut Repo
     }
     let is_waiting = |slot: &&Slot| {
         let role = slot.role.as_ref().filter(|_| !slot.is_held());
-        let awaited =
-            role.map(|role| receives::awaited(&slot.track, &role.instance.receives, &env.network)).unwrap_or_default();
+        let awaited = role.map_or_default(|role| receives::awaited(&slot.track, &role.instance.receives, &env.network));
         !channels.drain.busy(&slot.track, env, &awaited).is_empty()
     };
     let Some(slot) = slots.iter().find(is_waiting) else { return false };

@@ -74,7 +74,7 @@ pub(crate) fn advance(slot: &mut Slot, env: &Env, stores: &mut Stores) {
         return;
     }
     let trigger = stores.inbox.signals.iter().find(|it| Some(it.number) == signal);
-    let payload = trigger.map(|it| it.payload.clone()).unwrap_or_default();
+    let payload = trigger.map_or_default(|it| it.payload.clone());
     let mut received_at = None;
     if let Some((transition, _)) = request {
         received_at = receive_hidden(&mut slot.track, env, stores, transition, &fallbacks[usize::from(branch)]);

@@ -125,7 +125,7 @@ fn terms(
 }
 
 pub(super) fn preview<'a>(slots: &[Slot], stores: &'a Stores, trace: &'a Trace<'a>) -> Preview<'a> {
-    let open = slots.iter().map(|slot| slot.role.as_ref().map(|role| role.steps.open_attempts()).unwrap_or_default());
+    let open = slots.iter().map(|slot| slot.role.as_ref().map_or_default(|role| role.steps.open_attempts()));
     Preview { ledger: &stores.calls.state, trace, open: open.collect(), signals: &stores.inbox.signals }
 }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock};
 
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_app_core::{Effect, Engine};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::StateMachine;

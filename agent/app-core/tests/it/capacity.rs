@@ -3,7 +3,7 @@
 mod fleet;
 mod models;
 
-use rand::Rng;
+use rand::RngExt;
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::apps::command::Action;
 use rekindle_statemachine::apps::flow::permits::Limit;

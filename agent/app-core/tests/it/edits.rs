@@ -36,7 +36,7 @@ fn search(pairs: impl IntoIterator<Item = (Program, Program)>, edit: Edit) -> Fi
         searched += 1;
         for pauses in [false, true] {
             let release = Release { old: old.clone(), new: new.clone(), edit, pauses };
-            let points = run::run(&spec, &release, None).map(|it| it.crash_points).unwrap_or_default();
+            let points = run::run(&spec, &release, None).map_or_default(|it| it.crash_points);
             for crash in points.into_iter().map(Some).chain([None]) {
                 runs += 1;
                 let evidence = run::run(&spec, &release, crash);

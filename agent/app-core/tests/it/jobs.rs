@@ -13,7 +13,7 @@ mod signals;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use rand::Rng;
+use rand::RngExt;
 use rekindle_statemachine::apps::command::{Action, AppCommand, SignalRequest};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_app_core::ProcessId;
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::StateMachine;

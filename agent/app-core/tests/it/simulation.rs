@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_app_core::{ParkingLimits, ProcessId};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::StateMachine;

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
-use rand::RngCore;
+use rand::Rng;
 use rekindle_files::{Links, ignore_missing};
 use rekindle_keeper::lineage;
 use rekindle_keeper::process_tree::Process;

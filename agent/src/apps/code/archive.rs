@@ -98,7 +98,7 @@ pub(super) fn unpack(bundle: impl Read, directory: &Path) -> io::Result<()> {
         }
         Ok(())
     })?;
-    rekindle_files::replace(&directory.with_extension("index"), &postcard::to_stdvec(&index).map_err(io::Error::other)?)
+    rekindle_files::replace(&directory.with_extension("index"), &postcard::to_vec(&index).map_err(io::Error::other)?)
 }
 
 /// Whether the directory still has every file that was unpacked, unchanged or with a worker's data.

@@ -137,7 +137,7 @@ impl Release {
         }
         let links: Vec<_> =
             self.links.iter().map(|(path, file)| [path, file].map(|end| end.as_os_str().as_bytes())).collect();
-        rekindle_files::replace(&file, &postcard::to_stdvec(&links).map_err(io::Error::other)?)
+        rekindle_files::replace(&file, &postcard::to_vec(&links).map_err(io::Error::other)?)
     }
 }
 

@@ -308,7 +308,7 @@ async fn releases_for(client: &Client, id: &str) -> Vec<v1::ServiceRelease> {
     if apps.is_empty() {
         return Vec::new();
     }
-    let own = client.get_app_session(id).await.map(|session| session.app).unwrap_or_default();
+    let own = client.get_app_session(id).await.map_or_default(|session| session.app);
     apps.into_iter().filter(|app| app.name == own).flat_map(|app| app.releases).collect()
 }
 
@@ -319,7 +319,7 @@ fn confirm_upgrade(
     output: &Output,
 ) -> Result<()> {
     let (off, label) = (&reply.patches_off, Some(&reply.loop_label).filter(|label| !label.is_empty()));
-    let when = label.map(|label| format!(" from the head of loop `{}`", shown(label))).unwrap_or_default();
+    let when = label.map_or_default(|label| format!(" from the head of loop `{}`", shown(label)));
     let without =
         if off.is_empty() { String::new() } else { format!(", with these patches off: {}", shown(&off.join(", "))) };
     let mut value = json!({"session": id, "outcome": "upgraded", "upgraded": true, "patches_off": off, "loop": label});

@@ -90,8 +90,7 @@ fn answer_hint(id: &str, role: &str, question: &v1::AppQuestion) -> String {
 }
 
 pub(super) fn signalled(role: Option<&str>, label: &str, is_buffered: bool) -> String {
-    let sent =
-        format!("sent `{}`{}", shown(label), role.map(|role| format!(" as {}", shown(role))).unwrap_or_default());
+    let sent = format!("sent `{}`{}", shown(label), role.map_or_default(|role| format!(" as {}", shown(role))));
     if !is_buffered {
         return sent;
     }
@@ -117,7 +116,7 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
     let fields = [
         ("started", time(session.started_ms)),
         ("finished", if session.finished_ms > 0 { time(session.finished_ms) } else { String::new() }),
-        ("step", session.retrying.as_ref().map(retry).unwrap_or_default()),
+        ("step", session.retrying.as_ref().map_or_default(retry)),
         (
             "waiting",
             if session.awaits_worker_since_ms > 0 {

@@ -149,7 +149,7 @@ fn list(global: &Global, output: &Output) -> Result<()> {
                 Some(roles) => (kind, format!("{} ({})", token.apps, roles.join(", "))),
             };
             let right = format!("{right}{}", if token.hides_values { ", no values" } else { "" });
-            let age = age(token.created_at_ms) + &token.expires_at_ms.map(expiry).unwrap_or_default();
+            let age = age(token.created_at_ms) + &token.expires_at_ms.map_or_default(expiry);
             vec![token.token.clone(), right, scope(&token.sessions), apps, age]
         });
         tabulate(&["TOKEN", "RIGHT", "SESSIONS", "APPS", "AGE"], rows)

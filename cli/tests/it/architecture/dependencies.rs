@@ -85,7 +85,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-statemachine",
             "rekindle-proto",
             "rekindle-rpc",
-            "rekindle-blobs",
             "rekindle-launch",
         ],
     ),

@@ -113,8 +113,8 @@ async fn a_flood_of_forged_messages_logs_one_line_per_kind_and_does_no_harm() {
     }
     site.all_run();
     // Nothing was stored: all nodes restart, reject the messages again, and keep working.
-    for node in 0..NODES {
-        site.nodes[node].kill();
+    for node in &mut site.nodes {
+        node.kill();
     }
     for node in 0..NODES {
         site.restart_node(node);

@@ -11,7 +11,7 @@ pub(crate) fn convert(options: TokenStream, function: &ItemFn) -> Result<TokenSt
     if !options.is_empty() {
         return Err(Error::new_spanned(options, "`role` has no options; pass `RoleSettings` to the app"));
     }
-    let ItemFn { attrs, vis, sig, block } = function;
+    let ItemFn { attrs, vis, sig, block, .. } = function;
     let Signature { ident, generics, .. } = sig;
     let bounds = &generics.where_clause;
     let value = success_type(sig)?;

@@ -171,7 +171,7 @@ impl From<Payload> for v1::Payload {
 }
 
 pub(super) fn payload(payload: Option<v1::Payload>) -> Payload {
-    payload.map(|payload| Payload { content_type: payload.content_type, data: payload.data }).unwrap_or_default()
+    payload.map_or_default(|payload| Payload { content_type: payload.content_type, data: payload.data })
 }
 
 pub(super) fn time(unix_ms: u64) -> SystemTime {

@@ -34,7 +34,7 @@ impl Tls {
         if roots.is_empty() {
             return Err("there is no CA certificate; check REKINDLE_TLS_CA".into());
         }
-        #[allow(deprecated, reason = "only later versions of rustls deprecate this path")]
+        #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but the alternative is a large C library")]
         let builder = ClientConfig::builder_with_provider(crypto::ring::default_provider().into())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots);

@@ -159,7 +159,7 @@ impl Mailbox {
     }
 
     pub(crate) fn take_batch(&mut self, number: u64) -> Vec<Message> {
-        self.batches.remove(&number).map(|batch| batch.messages).unwrap_or_default()
+        self.batches.remove(&number).map_or_default(|batch| batch.messages)
     }
 
     /// Leaves a batch to the next call, unless it was taken.

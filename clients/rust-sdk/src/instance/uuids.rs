@@ -28,7 +28,7 @@ impl Uuids {
             requests.port.write(ToAgent::Drawn { number, saved: false, forked });
         }
         let renewal = ledger.uuids.renewals.iter().chain(&self.forked).rfind(|(first, _)| *first <= number);
-        renewal.map(|(_, execution)| format!("@{execution}")).unwrap_or_default()
+        renewal.map_or_default(|(_, execution)| format!("@{execution}"))
     }
 
     /// The draws just before a checkpoint precede a line at that checkpoint.

@@ -161,8 +161,7 @@ impl Mocks {
             }
             Some(Mock::Real) => real().await,
             None if self.is_strict => {
-                let unused =
-                    self.unused().map(|names| format!("; no step has matched {names} so far")).unwrap_or_default();
+                let unused = self.unused().map_or_default(|names| format!("; no step has matched {names} so far"));
                 let problem = format!("`{name}` has no mock: pass that name to `Test::mock` or `Test::real`{unused}");
                 Err(self.refuse(Error::new(ErrorKind::UnmockedStep, problem)))
             }

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures::Stream;
 use futures::stream::BoxStream;
-use rand::RngCore;
+use rand::Rng;
 use rekindle_sdk::client::{
     AffectedStep, ClientBuilder, Cut, Filter, Handle, Items, LogLine, Question, Recovery, Rewind, Rollback,
     SessionInfo, StartOptions, Status, StepInfo, StreamEvent,
@@ -123,7 +123,7 @@ const _: fn(&Context, Family<'_>, Step<u8>) = |ctx, family, step| {
         Context::uuid => fn(&Context) -> String;
         Context::log => fn(&Context, &str, u8);
         Context::restored => fn(&Context) -> Res<Option<Own>>;
-        Box::new(ctx.rng()) => Box<dyn RngCore + Send + '_>;
+        Box::new(ctx.rng()) => Box<dyn Rng + Send + '_>;
         family.size() => usize;
         family.member(1_usize) => String;
         family.pool("") => Family<'_>;

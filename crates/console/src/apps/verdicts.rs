@@ -137,7 +137,7 @@ pub fn text(checked: &DeployCheckReply) -> String {
 fn members(group: &SessionGroup) -> String {
     let named = &group.sessions[..group.sessions.len().min(SHOWN_SESSIONS)];
     let more = Some(group.count.saturating_sub(named.len() as u64)).filter(|more| *more > 0);
-    format!("{}{}", shown(&named.join(", ")), more.map(|more| format!(" and {more} more")).unwrap_or_default())
+    format!("{}{}", shown(&named.join(", ")), more.map_or_default(|more| format!(" and {more} more")))
 }
 
 /// The first session with each cause and the number of such sessions, most frequent first.

@@ -42,7 +42,7 @@ impl Verdict {
 
     /// The verdict when no leader has answered, for the reason `why`. It keeps the problems that a node has reported.
     pub fn without_leader(known: Option<Verdict>, why: &str) -> Self {
-        let mut problems = known.map(|verdict| verdict.problems).unwrap_or_default();
+        let mut problems = known.map_or_default(|verdict| verdict.problems);
         if problems.iter().all(|problem| !problem.outage) {
             let hint = "check --endpoints, and start the nodes that are down".to_owned();
             problems.push(Problem { code: "no_quorum".to_owned(), outage: true, text: why.to_owned(), hint });

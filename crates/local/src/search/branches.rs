@@ -95,7 +95,7 @@ impl Trails {
         match record {
             Record::Store { to, message } => {
                 let (trail, from) = (&mut self.0[to.index()], message.from);
-                let payload = trail.played.as_ref().map(|_| message.message.payload.clone()).unwrap_or_default();
+                let payload = trail.played.as_ref().map_or_default(|_| message.message.payload.clone());
                 let label = message.message.label.clone();
                 trail.messages.insert((from, message.index), Message { from, label, payload });
             }

@@ -194,7 +194,7 @@ impl Players {
     pub(super) fn events(&self, target: &RevisionSpec) -> Vec<(String, Vec<String>)> {
         let own = target.network.roles.iter().map(|role| &role.name).filter(|name| !target.is_external(name));
         let others = self.all.iter().map(|player| &player.name).filter(|name| target.network.role(name).is_none());
-        let events = |name: &str| self.named(name).map(|at| self.all[at].events.to_vec()).unwrap_or_default();
+        let events = |name: &str| self.named(name).map_or_default(|at| self.all[at].events.to_vec());
         own.chain(others).map(|name| (name.clone(), events(name))).collect()
     }
 

@@ -96,8 +96,8 @@ impl<'a> Run<'a> {
         crash: Option<Crash>,
         baseline: Option<&'a Outcome>,
     ) -> Result<Self, Fault> {
-        let restless = baseline.map(|baseline| baseline.restless.clone()).unwrap_or_default();
-        let (cast, seed) = baseline.map(|baseline| (baseline.cast.again(), baseline.seed.clone())).unwrap_or_default();
+        let restless = baseline.map_or_default(|baseline| baseline.restless.clone());
+        let (cast, seed) = baseline.map_or_default(|baseline| (baseline.cast.again(), baseline.seed.clone()));
         let outcome = Outcome { trails: Trails::new(plan), cast, seed, restless, ..Outcome::default() };
         // A test with crashes has chosen its replays itself.
         let has_crashes = crash.is_some() || plan.options.crash.is_some();

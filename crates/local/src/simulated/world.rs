@@ -205,7 +205,7 @@ impl World {
 
     pub(crate) fn expectations(&self) -> Vec<(String, String)> {
         let session = self.machine.apps().find(&self.session);
-        session.map(|session| self.engine.expectations(session.generation)).unwrap_or_default()
+        session.map_or_default(|session| self.engine.expectations(session.generation))
     }
 
     /// Runs the leader and the agent until they need input from a worker or virtual time to advance.

@@ -13,6 +13,7 @@ use flate2::write::GzEncoder;
 use percent_encoding::percent_decode_str;
 use rekindle_files::Links;
 use rekindle_net::backoff::Backoff;
+use tokio_rustls::rustls::crypto::ring;
 use ureq::http::{HeaderName, HeaderValue, Uri};
 use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig};
 
@@ -199,7 +200,8 @@ fn tls(option: &dyn Fn(&str) -> Option<String>) -> Result<TlsConfig> {
             .collect();
         if found.is_empty() { Err(anyhow!("{file} holds no PEM certificate")) } else { Ok(found) }
     };
-    let mut config = TlsConfig::builder();
+    #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but the alternative is a large C library")]
+    let mut config = TlsConfig::builder().unversioned_rustls_crypto_provider(ring::default_provider().into());
     if let Some(file) = option("CERTIFICATE") {
         config = config.root_certs(RootCerts::new_with_certs(&certificates(&file)?));
     } else {

@@ -6,7 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use rekindle_examples::setting;
 use rekindle_worker::Worker;
+use tokio_rustls::rustls::crypto::ring;
 use ureq::http::{HeaderMap, HeaderName, header};
+use ureq::tls::TlsConfig;
 use ureq::{Agent, Body};
 use url::Url;
 
@@ -67,7 +69,10 @@ pub(crate) struct Fetcher {
 impl Fetcher {
     pub(crate) fn new() -> anyhow::Result<Self> {
         let site = Site::from_env()?;
+        #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but the alternative is a large C library")]
+        let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(ring::default_provider().into());
         let mut config = Agent::config_builder()
+            .tls_config(tls.build())
             .user_agent(format!("{USER_AGENT}/{} (an example of Rekindle)", env!("CARGO_PKG_VERSION")))
             .timeout_global(Some(REQUEST_TIMEOUT))
             .http_status_as_error(false)

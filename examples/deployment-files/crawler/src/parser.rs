@@ -57,7 +57,7 @@ pub(crate) fn parse(page: Fetched) -> anyhow::Result<Parsed> {
 }
 
 fn title(html: &Html) -> String {
-    let text: String = elements(html, "title").next().map(|title| title.text().collect()).unwrap_or_default();
+    let text: String = elements(html, "title").next().map_or_default(|title| title.text().collect());
     text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_TITLE_CHARS).collect()
 }
 
@@ -113,7 +113,7 @@ fn visible(html: &Html) -> impl Iterator<Item = &str> {
 
 fn elements<'a>(html: &'a Html, selector: &str) -> impl Iterator<Item = ElementRef<'a>> {
     // The selectors are constants of this file. An invalid one would select nothing, and tests would see it.
-    let found: Vec<_> = Selector::parse(selector).map(|selector| html.select(&selector).collect()).unwrap_or_default();
+    let found: Vec<_> = Selector::parse(selector).map_or_default(|selector| html.select(&selector).collect());
     found.into_iter()
 }
 

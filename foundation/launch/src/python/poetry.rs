@@ -141,7 +141,7 @@ pub(super) fn located(name: &str, extras: &str, details: Option<&Value>, source:
     if let Some(url) = detail("git").or(recorded("url").filter(|_| recorded("type") == Some("git"))) {
         let url = if url.contains("://") { url.to_owned() } else { format!("ssh://{}", url.replacen(':', "/", 1)) };
         let revision = recorded("resolved_reference").or(detail("rev")).or(detail("tag")).or(detail("branch"));
-        let revision = revision.map(|revision| format!("@{revision}")).unwrap_or_default();
+        let revision = revision.map_or_default(|revision| format!("@{revision}"));
         let inside = detail("subdirectory").or(recorded("subdirectory")).map(|path| format!("#subdirectory={path}"));
         let url = url.trim_start_matches("git+");
         return Some(format!("{name}{extras} @ git+{url}{revision}{}", inside.unwrap_or_default()));

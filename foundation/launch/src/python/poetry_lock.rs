@@ -131,7 +131,7 @@ fn dependencies(package: &Value, wanted: &[String], condition: &Condition) -> Ve
                 needs.push(Need {
                     name,
                     constraint: entry.as_str().or(text(entry, "version")).unwrap_or("*").to_owned(),
-                    extras: entry.get("extras").map(names).unwrap_or_default(),
+                    extras: entry.get("extras").map_or_default(names),
                     condition: and(condition, marker, wanted),
                 });
             }

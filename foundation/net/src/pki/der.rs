@@ -66,7 +66,7 @@ fn tagged(number: u64, encoded: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     use super::*;

@@ -136,6 +136,7 @@ fn configure(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<(ClientConfig, ServerConfig), String> {
+    #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but the alternative is a large C library")]
     let provider = Arc::new(ring::default_provider());
     let mut roots = RootCertStore::empty();
     for authority in authorities {

@@ -16,6 +16,7 @@ impl Uncertified {
     pub(super) fn trusting(ca: &Path) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates(ca)?);
+        #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but the alternative is a large C library")]
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsError::Unfit { path: ca.to_owned(), reason: error.to_string() })?;

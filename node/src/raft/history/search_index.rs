@@ -78,7 +78,7 @@ impl Terms {
 
     /// The index keys of a stored summary. One that cannot be decoded has none; reading it reports the error.
     fn keys(&self, key: &[u8], value: &[u8]) -> Vec<Vec<u8>> {
-        history::decode::<Summary>(value).map(|summary| self.keys_of(key, &summary)).unwrap_or_default()
+        history::decode::<Summary>(value).map_or_default(|summary| self.keys_of(key, &summary))
     }
 
     fn keys_of(&self, key: &[u8], summary: &Summary) -> Vec<Vec<u8>> {
@@ -107,12 +107,12 @@ impl Terms {
         for (key, value) in writes.records.range(..SUMMARIES_END.to_vec()) {
             let summary = value.as_ref().and_then(|value| history::decode::<Summary>(value).ok());
             if value.is_none() || summary.as_ref().is_some_and(|it| it.labels.contains_key(ERASED_LABEL)) {
-                let earlier = stored(key)?.map(|earlier| self.keys(key, &earlier)).unwrap_or_default();
+                let earlier = stored(key)?.map_or_default(|earlier| self.keys(key, &earlier));
                 ops.extend(earlier.iter().map(|key| op(key, None)));
                 removed.extend(earlier.iter().map(|key| residue::of_key(key)));
                 removed.extend(summary_generation(key).into_iter().flat_map(residue::of_session));
             }
-            let keys = summary.map(|summary| self.keys_of(key, &summary)).unwrap_or_default();
+            let keys = summary.map_or_default(|summary| self.keys_of(key, &summary));
             ops.extend(keys.iter().map(|key| op(key, Some(Bytes::new()))));
         }
         Ok((ops, removed))

@@ -220,7 +220,7 @@ pub(crate) async fn confirm(
     let mut reply = v1::ConfirmErasureReply::default();
     if request.sweep_blobs {
         reply.blob_problem =
-            clear_stores(cluster, term, &request).await.err().map(|error| error.to_string()).unwrap_or_default();
+            clear_stores(cluster, term, &request).await.err().map_or_default(|error| error.to_string());
     }
     let index = cluster.replica.state().apps().history().last_erasure();
     let others = cluster.consensus.others();

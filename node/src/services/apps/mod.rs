@@ -274,7 +274,7 @@ impl v1::applications_server::Applications for AppsService {
         let pin = run.map(|run| runs::pin(&self.cluster, &caller, run, &id)).transpose()?;
         let is_free = pin.is_none() && request.revision == 0;
         let choice = shares::choose(&self.cluster, (&request.app, &id), request.versions, is_free).await?;
-        let versions = choice.as_ref().map(|choice| choice.versions.clone()).unwrap_or_default();
+        let versions = choice.as_ref().map_or_default(|choice| choice.versions.clone());
         let binding = Binding { pin, versions, ..Binding::default() };
         let preferred = (binding.holder(), choice.as_deref());
         let network =

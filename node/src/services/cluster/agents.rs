@@ -260,7 +260,7 @@ impl AgentsService {
         if state.agent(agent).is_none_or(|known| known.instance != *instance) {
             return Err(Rejection::UnknownAgent(agent.clone()).into());
         }
-        let cluster = self.participation.affiliation().identity().map(ClusterIdentity::to_wire).unwrap_or_default();
+        let cluster = self.participation.affiliation().identity().map_or_default(ClusterIdentity::to_wire);
         sender.grant(v1::Granted { cluster, ..self.grant(&state, holder) });
         if state.duty(agent) == Duty::Draining {
             sender.assign(Duty::Draining);

@@ -76,7 +76,7 @@ impl IdentityService {
         Ok(v1::Introduction {
             cluster: self.cluster.clone(),
             node: self.consensus.id().0,
-            identity: identity.map(ClusterIdentity::to_wire).unwrap_or_default(),
+            identity: identity.map_or_default(ClusterIdentity::to_wire),
             history,
             peers: peers_to_wire(peers),
             takes_work: self.consensus.takes_work().is_ok(),

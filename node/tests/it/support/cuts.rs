@@ -127,7 +127,7 @@ impl Service<Uri> for CuttableConnector {
     fn call(&mut self, uri: Uri) -> Self::Future {
         let CuttableConnector { from, cuts } = self.clone();
         Box::pin(async move {
-            let endpoint = uri.authority().map(ToString::to_string).unwrap_or_default();
+            let endpoint = uri.authority().map_or_default(ToString::to_string);
             let Some(token) = cuts.open(from, &endpoint) else { return pending().await };
             let tcp = TcpStream::connect(&endpoint).await?;
             tcp.set_nodelay(true)?;

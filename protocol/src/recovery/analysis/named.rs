@@ -165,7 +165,7 @@ pub fn named_analysis(analysis: &Analysis, advice: Option<&Advice>, image: &Imag
 fn state(crash: &Crash, image: &Image, timed: bool) -> NamedCrash {
     let state = image.machine(crash.role).and_then(|machine| machine.state(crash.state));
     NamedCrash {
-        state: state.map(|state| state.name.clone()).unwrap_or_default(),
+        state: state.map_or_default(|state| state.name.clone()),
         cost: NamedCost::new(&crash.cost, timed),
         restarts: effects(&[crash], image),
     }

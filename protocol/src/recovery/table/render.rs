@@ -97,7 +97,7 @@ pub fn table_text(named: &NamedTable, image: &Image) -> String {
 fn row_text(row: &NamedRow) -> String {
     let back = |role: &String| row.back_to.iter().find(|(name, _)| name == role);
     let resume = |(role, states): &(String, Vec<String>)| {
-        let back = back(role).map(|(_, back)| format!(" ({back})")).unwrap_or_default();
+        let back = back(role).map_or_default(|(_, back)| format!(" ({back})"));
         format!("{role}:{}{back}", states.join("/"))
     };
     let resumes: Vec<String> = row.resumes.iter().map(resume).collect();

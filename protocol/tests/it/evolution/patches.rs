@@ -89,10 +89,10 @@ fn the_oldest_combination_must_be_valid_and_others_get_a_note() {
 #[test]
 fn answers_survive_both_encodings_and_change_no_other_network() {
     let (plain, off) = (network(REVIEW, &[]), network(&patched_review(), &["legal"]));
-    assert_eq!(postcard::to_allocvec(&plain), postcard::to_allocvec(&(&plain.name, &plain.roles, &plain.families)));
+    assert_eq!(postcard::to_vec(&plain), postcard::to_vec(&(&plain.name, &plain.roles, &plain.families)));
     assert!(serde_json::to_value(&plain).unwrap().get("patches").is_none());
     for own in [plain, off, network(&patched_review(), &[])] {
-        assert_eq!(postcard::from_bytes::<Network>(&postcard::to_allocvec(&own).unwrap()).unwrap(), own);
+        assert_eq!(postcard::from_bytes::<Network>(&postcard::to_vec(&own).unwrap()).unwrap(), own);
         assert_eq!(serde_json::from_value::<Network>(serde_json::to_value(&own).unwrap()).unwrap(), own);
     }
 }

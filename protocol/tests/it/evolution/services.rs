@@ -129,7 +129,7 @@ fn texts(
 impl Text {
     fn machines<'a>(&'a self, role: &'a str, flaw: Option<Flaw>) -> Vec<&'a [Node]> {
         let nodes = |network: &'a Network| members(network, role).map(|(_, it)| &it.nodes[..]).collect::<Vec<_>>();
-        let (on, off) = (nodes(&self.on), self.off.as_ref().map(nodes).unwrap_or_default());
+        let (on, off) = (nodes(&self.on), self.off.as_ref().map_or_default(nodes));
         let ignores_off = flaw == Some(Flaw::DigestIgnoresPatchesOff) && !on.is_empty();
         if on == off || ignores_off { on } else { [on, off].concat() }
     }

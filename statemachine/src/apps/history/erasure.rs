@@ -50,7 +50,7 @@ impl History {
 
     /// The blob stores to which the cluster is known to have written.
     pub fn used_stores(&self) -> BTreeMap<StoreId, UsedStore> {
-        self.stored.as_ref().map(|index| index.used_stores.clone()).unwrap_or_default()
+        self.stored.as_ref().map_or_default(|index| index.used_stores.clone())
     }
 
     /// A store's last sweep stays on record when another agent reports the store.

@@ -84,9 +84,7 @@ impl Summary {
                 "resizing or upgrading: waiting for every role to call `ctx.checkpoint` at the head of its loop"
                     .to_owned()
             }
-            _ => {
-                session.flow.awaited_limit().map(|name| format!("a step waits for limit `{name}`")).unwrap_or_default()
-            }
+            _ => session.flow.awaited_limit().map_or_default(|name| format!("a step waits for limit `{name}`")),
         };
         Summary {
             id: session.id.clone(),
@@ -215,9 +213,9 @@ impl Details {
             branches: session.past.activity.branches.clone(),
             recoveries: session.past.activity.recoveries.clone(),
             log: session.past.activity.log.clone(),
-            rollbacks: ledger.as_ref().map(|it| it.history.clone()).unwrap_or_default(),
+            rollbacks: ledger.as_ref().map_or_default(|it| it.history.clone()),
             orphaned: ledger.iter().flat_map(|it| it.orphaned()).collect(),
-            published: session.signals.inbox().map(|inbox| inbox.published.clone()).unwrap_or_default(),
+            published: session.signals.inbox().map_or_default(|inbox| inbox.published.clone()),
             waits: session.open_waits().into_iter().cloned().collect(),
             exchanges: Vec::new(),
             timeline: Timeline::default(),

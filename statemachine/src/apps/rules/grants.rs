@@ -53,7 +53,7 @@ pub(crate) fn list_takeovers(session: &AppSession, listed: &mut Vec<AffectedStep
         let (role, key) = (grant.role, grant.attempt.step());
         if !listed.iter().any(|step| step.role == role && step.key == key) {
             let call = session.past.rollbacks.as_ref().and_then(|it| it.effects_of(role)?.calls.get(key));
-            let arguments = call.map(|call| call.shown.clone()).unwrap_or_default();
+            let arguments = call.map_or_default(|call| call.shown.clone());
             let name = grant.attempt.name.clone();
             listed.push(AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments });
         }

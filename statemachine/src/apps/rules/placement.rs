@@ -97,7 +97,7 @@ pub(crate) fn place(context: &mut ApplyContext<'_>, place: &Place) -> Result<App
         if is_new {
             assign(session, &place.home, level);
         }
-        let mut delegations = session.placement.layout.take().map(|layout| layout.delegations).unwrap_or_default();
+        let mut delegations = session.placement.layout.take().map_or_default(|layout| layout.delegations);
         for share in place.shares.iter().filter(|share| share.host != place.home) {
             match delegations.iter_mut().find(|delegation| delegation.share.host == share.host) {
                 Some(delegation) => delegation.share.seats.extend(&share.seats),

@@ -13,7 +13,7 @@ use crate::ids::EntryTime;
 /// Keeps the reason why the pending rewind is dropped, which is the last line of the session's log.
 pub(crate) fn note_refusal(session: &mut AppSession) {
     let reason = session.past.activity.log.after(0).last().filter(|(_, line)| line.level == "error");
-    let reason = reason.map(|(_, line)| line.text.clone()).unwrap_or_default();
+    let reason = reason.map_or_default(|(_, line)| line.text.clone());
     let rollbacks = session.rollbacks_mut();
     if let Some(request) = rollbacks.request.as_ref().and_then(Rewind::request_id) {
         rollbacks.refusal = Some((request, reason));

@@ -105,7 +105,7 @@ impl Admissions {
         let bound =
             |generation| key.map_or(Bound::Unbounded, |key| Bound::Included((key.to_owned(), Generation(generation))));
         let queue = self.queues.get(app).and_then(|queues| queues.get(workflow));
-        let holders = queue.map(|queue| queue.holders.range((bound(0), bound(u64::MAX)))).unwrap_or_default();
+        let holders = queue.map_or_default(|queue| queue.holders.range((bound(0), bound(u64::MAX))));
         holders.rev().map(|(_, generation)| *generation)
     }
 

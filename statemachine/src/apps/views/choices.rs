@@ -27,7 +27,7 @@ pub fn for_start(
         return Ok(None);
     };
     let mut services = services();
-    services.extend(apps.rollout(app).map(|rollout| rollout.expected_services(app, &services)).unwrap_or_default());
+    services.extend(apps.rollout(app).map_or_default(|rollout| rollout.expected_services(app, &services)));
     let usual = Choice { revision: current, versions: BTreeMap::new() };
     let mut choice = usual.clone();
     for (version, _) in canaries.into_iter().filter(|(version, canary)| lot(id, &version.name) < canary.share) {

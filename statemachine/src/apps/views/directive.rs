@@ -248,12 +248,12 @@ impl From<&AppSession> for Assignment {
             stable_keys: session.stable_keys,
             follows_eviction: session.placement.evicted.is_some_and(|epoch| epoch.0 + 1 == session.placement.epoch.0),
             workflow: session.workflow.clone(),
-            public_url: session.signals.inbox().map(|inbox| inbox.public_url.clone()).unwrap_or_default(),
+            public_url: session.signals.inbox().map_or_default(|inbox| inbox.public_url.clone()),
             trace: session.traces.parent().cloned(),
             binding: session.binding.clone(),
             deaths: session.past.activity.deaths.clone(),
             rests: session.past.activity.rests.clone(),
-            awaited: session.placement.awaited.as_ref().map(|it| it.roles.clone()).unwrap_or_default(),
+            awaited: session.placement.awaited.as_ref().map_or_default(|it| it.roles.clone()),
             reruns: if session.placement.rules().reruns {
                 session.past.activity.reruns.clone()
             } else {
@@ -381,11 +381,7 @@ impl Notices {
             pause: session.lifecycle.is_halted(),
             fired: session.timers.fired().collect(),
             grants: session.flow.grants().collect(),
-            receipts: session
-                .outgoing_signals
-                .as_ref()
-                .map(|posts| posts.awaited(session.placement.epoch))
-                .unwrap_or_default(),
+            receipts: session.outgoing_signals.as_ref().map_or_default(|posts| posts.awaited(session.placement.epoch)),
             signals: session.signals.buffered.iter().filter(|signal| signal.number > sent).cloned().collect(),
             requests: requests.filter(|number| *number > sent).collect(),
             reshape: session.reshape.clone(),

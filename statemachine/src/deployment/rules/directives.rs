@@ -116,7 +116,7 @@ fn places(session: &Session, agents: &SharedMap<AgentId, Agent>) -> Vec<Place> {
 
 fn place(agent: Option<&AgentId>, agents: &SharedMap<AgentId, Agent>) -> Place {
     let known = agent.and_then(|agent| agents.get(agent));
-    known.map(|known| Place { agent: known.id.clone(), address: known.address.clone() }).unwrap_or_default()
+    known.map_or_default(|known| Place { agent: known.id.clone(), address: known.address.clone() })
 }
 
 fn restore(

@@ -70,7 +70,7 @@ pub struct ImportedCheckpoint {
 impl ImportedCheckpoint {
     /// The state's bytes come last, so that an agent can append those of a blob to a checkpoint with an empty state.
     pub fn encode(mut self) -> Payload {
-        let state = self.role.state.as_mut().map(|state| std::mem::take(&mut state.data)).unwrap_or_default();
+        let state = self.role.state.as_mut().map_or_default(|state| std::mem::take(&mut state.data));
         let mut data = bytes::versioned(CHECKPOINT_VERSION, &self);
         data.extend_from_slice(&state);
         Payload { content_type: CHECKPOINT.to_owned(), data: data.into() }

@@ -49,7 +49,7 @@ impl StoredSession<'_> {
                     Outcome::Failed => Status::Failed,
                     Outcome::Cancelled => Status::Cancelled,
                 };
-                (status, reason.as_ref().map(ToString::to_string).unwrap_or_default(), Some(real_time(clock, *time)))
+                (status, reason.as_ref().map_or_default(ToString::to_string), Some(real_time(clock, *time)))
             }
             Phase::Gathering(_) | Phase::Restoring(_) | Phase::Running => (Status::Paused, self.pause_reason(), None),
         };

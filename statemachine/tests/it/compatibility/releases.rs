@@ -124,7 +124,7 @@ fn digests(release: &str) -> Vec<String> {
             if let AppEffect::Direct { session, .. } = effect
                 && let Some(session) = machine.apps().loaded(session)
             {
-                assignments.update(&postcard::to_allocvec(&Assignment::from(session)).expect("an assignment"));
+                assignments.update(&postcard::to_vec(&Assignment::from(session)).expect("an assignment"));
             }
         }
         let state = blake3::Hash::from(machine.digest()).to_hex();

@@ -9,9 +9,9 @@ use serde::de::DeserializeOwned;
 
 /// Reads a string that a release has stored, and checks that it is written back unchanged.
 fn shown<T: Serialize + DeserializeOwned + Display + Debug>(stored: &str) -> String {
-    let bytes = postcard::to_stdvec(stored).expect("a string");
+    let bytes = postcard::to_vec(stored).expect("a string");
     let reason: T = postcard::from_bytes(&bytes).expect("any text is a reason");
-    assert_eq!(postcard::to_stdvec(&reason).expect("a reason"), bytes, "{reason:?}");
+    assert_eq!(postcard::to_vec(&reason).expect("a reason"), bytes, "{reason:?}");
     reason.to_string()
 }
 

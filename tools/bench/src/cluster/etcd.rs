@@ -40,7 +40,7 @@ impl Etcd {
         let listeners = (0..NODES * 2).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
         let addresses = listeners.iter().map(|listener| Ok(format!("http://{}", listener.local_addr()?)));
         let addresses = addresses.collect::<Result<Vec<String>>>()?;
-        let addresses = addresses.chunks_exact(2).map(|pair| [pair[0].clone(), pair[1].clone()]).collect();
+        let addresses = addresses.as_chunks().0.to_vec();
         drop(listeners);
         let mut etcd = Etcd { program: program.to_owned(), folder: folder.to_owned(), addresses, nodes: Vec::new() };
         for number in 0..NODES {
@@ -231,6 +231,6 @@ struct Header {
 
 impl StatusResponse {
     fn member(&self) -> u64 {
-        self.header.as_ref().map(|header| header.member).unwrap_or_default()
+        self.header.as_ref().map_or_default(|header| header.member)
     }
 }

@@ -51,7 +51,7 @@ pub(super) struct Gap {
 
 impl Row {
     fn per_sync(&self) -> String {
-        self.per_sync.map(|entries| format!("{entries:.1}")).unwrap_or_default()
+        self.per_sync.map_or_default(|entries| format!("{entries:.1}"))
     }
 
     pub(super) fn new(case: Case, system: System, measured: &CaseResult) -> Result<Self> {
@@ -97,7 +97,7 @@ fn as_figure(count: u64) -> f64 {
 }
 
 pub(super) fn name(what: Operation) -> String {
-    what.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    what.to_possible_value().map_or_default(|value| value.get_name().to_owned())
 }
 
 fn of(system: System) -> &'static str {

@@ -205,7 +205,7 @@ pub(super) fn save(out: &Path, name: &str, text: &str) -> Result<()> {
 fn rollbacks_text(rollbacks: &[Rollbacks]) -> String {
     let redone = |Redone { mean, min, max }: &Redone| format!("{mean:.0} ({min} to {max})");
     let saved = |Saving { share, standard_error }: &Saving| {
-        let error = standard_error.map(|error| format!(" ± {:.0}", error * 100.0)).unwrap_or_default();
+        let error = standard_error.map_or_default(|error| format!(" ± {:.0}", error * 100.0));
         format!("{:.0}{error} %", share * 100.0)
     };
     let rows = rollbacks.iter().map(|it| {
@@ -350,7 +350,7 @@ pub(super) fn table(heading: &str, rows: impl Iterator<Item = Vec<String>>) -> S
 }
 
 pub(super) fn name(kind: Kind) -> String {
-    kind.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    kind.to_possible_value().map_or_default(|value| value.get_name().to_owned())
 }
 
 pub(super) fn csv(runs: &[Run]) -> String {

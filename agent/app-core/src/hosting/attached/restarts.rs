@@ -24,6 +24,6 @@ impl PendingRestarts {
 
     /// Empty if another agent has had the session in between.
     pub(in crate::hosting) fn take(&mut self, id: Generation, epoch: Epoch) -> Vec<PendingRestart> {
-        self.0.remove(&id).filter(|(left, _)| left.0 + 1 == epoch.0).map(|(_, restarts)| restarts).unwrap_or_default()
+        self.0.remove(&id).filter(|(left, _)| left.0 + 1 == epoch.0).map_or_default(|(_, restarts)| restarts)
     }
 }

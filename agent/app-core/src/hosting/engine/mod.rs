@@ -383,7 +383,7 @@ impl Engine {
 
     /// The name of each role of a session, with the events that the protocol allows next.
     pub fn expectations(&self, session: Generation) -> Vec<(String, String)> {
-        self.host.sessions.get(&session).map(|hosted| hosted.session.expectations()).unwrap_or_default()
+        self.host.sessions.get(&session).map_or_default(|hosted| hosted.session.expectations())
     }
 
     /// Does everything that can be done now. Returns the effects, and when to call it again if nothing else happens.

@@ -211,7 +211,7 @@ impl Voter {
         self.dispatch();
         self.report_idle();
         for (at, seat) in self.seats.iter_mut().enumerate() {
-            let frames = seat.replica_mut().map(|replica| std::mem::take(&mut replica.outbox)).unwrap_or_default();
+            let frames = seat.replica_mut().map_or_default(|replica| std::mem::take(&mut replica.outbox));
             self.actions.extend(frames.into_iter().map(|(header, body)| Action::Write(at, header, body)));
             if matches!(seat.state, State::Leaving(_)) && !self.steps.runs_in(at) {
                 seat.state = State::Aborting;

@@ -333,7 +333,7 @@ fn inherited_place(role: RoleId, owner: RoleId, leftover: &Displaced) -> Precede
 fn taken_over(call: Call, member: &str, leftover: &Displaced) -> Call {
     let earlier = &leftover.call;
     let key = earlier.origin.as_ref().unwrap_or(&leftover.key);
-    let joined = earlier.joined.filter(|it| *it > 0).map(|it| format!("{it:016x}")).unwrap_or_default();
+    let joined = earlier.joined.filter(|it| *it > 0).map_or_default(|it| format!("{it:016x}"));
     let origin = if key.starts_with('@') { key.clone() } else { format!("@{member}@{joined}@{key}") };
     Call { name: earlier.name.clone(), origin: Some(origin), execution: earlier.execution.clone(), ..call }
 }

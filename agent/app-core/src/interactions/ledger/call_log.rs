@@ -226,7 +226,7 @@ impl CallLog {
 
     /// The execution of the role's new steps.
     pub(crate) fn execution(&self, role: RoleId) -> String {
-        self.state.effects_of(role).map(|it| it.execution.clone()).unwrap_or_default()
+        self.state.effects_of(role).map_or_default(|it| it.execution.clone())
     }
 
     /// Whether an operator has accepted that the role makes its calls in another order.

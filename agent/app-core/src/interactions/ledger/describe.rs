@@ -87,7 +87,7 @@ pub(crate) fn sleep(
         }
         Cause::Signal(note) => {
             let about = listen.as_ref().and_then(|it| it.listener.about.as_ref()).filter(|_| signature.is_some());
-            let shown = about.map(|it| timeline.arguments(Some(&preview(it, SHOWN_BYTES)))).unwrap_or_default();
+            let shown = about.map_or_default(|it| timeline.arguments(Some(&preview(it, SHOWN_BYTES))));
             let detail = Detail::Wait { deadline: deadline(note, env) };
             Call { shown, ..own(detail, "", 0) }
         }
@@ -108,9 +108,9 @@ pub(crate) fn sleep(
                 form: Form::Full,
                 shown: excerpt(&timeline.arguments(shown.as_deref()), SHOWN_BYTES),
                 request: Some(digest_of(target)),
-                callbacks: is_callback
-                    .map(|is_callback| names.filter(|name| is_callback(name)).take(limits::CALLBACKS).collect())
-                    .unwrap_or_default(),
+                callbacks: is_callback.map_or_default(|is_callback| {
+                    names.filter(|name| is_callback(name)).take(limits::CALLBACKS).collect()
+                }),
                 ..own(
                     Detail::Child { started_as: None },
                     &request.id.0,

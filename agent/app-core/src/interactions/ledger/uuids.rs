@@ -89,6 +89,6 @@ impl CallLog {
 
     pub(crate) fn uuid_info(&self, role: RoleId) -> UuidInfo {
         let draws = self.state.draws_of(role);
-        draws.map(|it| UuidInfo { renewals: it.renewals.clone(), borrowed: it.borrowed() }).unwrap_or_default()
+        draws.map_or_default(|it| UuidInfo { renewals: it.renewals.clone(), borrowed: it.borrowed() })
     }
 }

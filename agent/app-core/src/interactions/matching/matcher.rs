@@ -427,7 +427,7 @@ impl Matcher {
         let Some((text, dispute)) = changes::dispute(&self.changes) else { return Ok(()) };
         self.dispute = Some(Box::new((dispute, self.first_deviation(u64::MAX))));
         let first = self.changes.iter().find(|it| it.stops);
-        let edit = match (first.map(|it| it.edit.clone()).unwrap_or_default(), self.renaming()) {
+        let edit = match (first.map_or_default(|it| it.edit.clone()), self.renaming()) {
             (Edit::Calls | Edit::Removal { .. }, renaming) if renaming != Edit::Calls => renaming,
             (edit, _) => edit,
         };
@@ -453,7 +453,7 @@ impl Matcher {
         self.dispute = Some(Box::new((Dispute::Order, self.first_deviation(position))));
         let skipped = self.skipped().map(|it| format!("it skips the recorded {}", it.describe(&it.call.shown)));
         let change = skipped.or_else(|| Some(self.changes.last()?.text.clone()));
-        let change = change.map(|it| format!("; before that, {it}")).unwrap_or_default();
+        let change = change.map_or_default(|it| format!("; before that, {it}"));
         let place =
             self.changes.first().and_then(|it| it.place.clone()).or_else(|| self.latest.as_ref()?.place.clone());
         if let Violation::Divergence { at, .. } = &mut violation
@@ -547,7 +547,7 @@ impl Matcher {
         let signatures = || self.records().filter_map(Record::signature);
         let has_new_code = signatures().filter_map(|it| it.build.zip(self.build)).map(|(its, own)| its != own).max();
         let signature = signatures().next().or_else(|| self.latest.as_ref()?.signature.as_ref());
-        (has_new_code, signature.map(Language::of).unwrap_or_default())
+        (has_new_code, signature.map_or_default(Language::of))
     }
 
     fn advice(&self, edit: &Edit) -> String {

@@ -161,7 +161,7 @@ pub(crate) fn after_cleanup(role: RoleId, failed: &str, env: &Env, calls: &CallL
 
 /// `last` is the key of the last effect before the cleanup, or of the last step if none is an effect.
 pub(super) fn safe_commands(id: &str, role: &str, last: Option<&str>) -> String {
-    let step = last.map(|key| format!(" --step {}", shell_word(key))).unwrap_or_default();
+    let step = last.map_or_default(|key| format!(" --step {}", shell_word(key)));
     // Only a rewind can go back without a step.
     let verb = if last.is_some() { "repair" } else { "rewind" };
     format!(

@@ -153,7 +153,7 @@ pub(crate) fn restore_step(instance: &mut Instance, grant: &StepGrant, call: Opt
         grace_ms,
         timeout_ms: None,
         call: call.map(info).map(Box::new),
-        shown: call.map(|call| call.shown.clone()).unwrap_or_default(),
+        shown: call.map_or_default(|call| call.shown.clone()),
         limited: None,
         post: None,
         granted: Some(Grant { unknown: grant.follows_doubt, time: env.now }),

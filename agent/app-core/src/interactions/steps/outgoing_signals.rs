@@ -47,7 +47,7 @@ pub(crate) fn send(
     env: &Env,
     reporter: &mut Reporter,
 ) {
-    let joined = Some(track.base().joined).filter(|it| *it > 0).map(|it| format!("{it:016x}")).unwrap_or_default();
+    let joined = Some(track.base().joined).filter(|it| *it > 0).map_or_default(|it| format!("{it:016x}"));
     let owner =
         if key.starts_with('@') { String::new() } else { format!("@{}@{joined}@", env.network.role_name(track.role)) };
     (post.id, post.number) = (format!("{owner}{key}@{execution}"), reporter.count());

@@ -109,7 +109,7 @@ pub(crate) fn repeat_fired(
         }
         Some((_, Meaning::Withdrawal)) => Ok(repeat(track, instance, &timer.key, env)),
         Some((at, Meaning::Unknown)) if keeps_waiting(instance, env) => {
-            let label = instance.sleeps[at].listen.as_ref().map(|it| it.listener.label()).unwrap_or_default();
+            let label = instance.sleeps[at].listen.as_ref().map_or_default(|it| it.listener.label());
             Err(Violation::divergence(format!(
                 "it waits for the signal `{label}`, and the journal of an earlier release does not show whether that wait has timed \
                  out or was cancelled; `session rewind` waits again, and `--accept-changes` counts it as timed out"

@@ -87,7 +87,7 @@ pub(crate) fn accept(slot: &Slot, env: &Env, stores: &mut Stores, late: &LateSuc
         }
         // The recorded outcome of a lost round is this same effect. Any other run has its own, with its own compensation.
         let execution = if late.abandoned { late.execution.clone() } else { format!("{}+{order}", late.execution) };
-        let Call { shown, arguments, request, signature, .. } = known.map(|(_, call)| call.clone()).unwrap_or_default();
+        let Call { shown, arguments, request, signature, .. } = known.map_or_default(|(_, call)| call.clone());
         let detail = Detail::Step(StepDetail { has_compensation: true, ..StepDetail::default() });
         let origin = late.origin.clone();
         (key.clone(), Call { name, shown, arguments, request, signature, execution, origin, ..Call::new(detail) })

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_app_core::{Disconnection, ProcessId};
 use rekindle_statemachine::apps::attachment::{Service, WorkerGrant};
 use rekindle_statemachine::apps::command::{AppCommand, Start};

@@ -9,7 +9,7 @@ mod player;
 mod writer;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::command::{Action, AppCommand, SignalRequest};

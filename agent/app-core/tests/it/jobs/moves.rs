@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::Rng;
+use rand::RngExt;
 use rekindle_protocol::fit::fit;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Move};
 use rekindle_statemachine::apps::moves;

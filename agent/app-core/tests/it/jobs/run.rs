@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_app_core::ProcessId;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
@@ -147,7 +147,7 @@ impl Run {
 
     pub(super) fn outputs(&self, role: &str) -> Vec<Value> {
         let roles = self.cluster.get(SESSION).expect("it exists").1.roles;
-        let outputs = roles.into_iter().find(|it| it.name == role).map(|it| it.outputs).unwrap_or_default();
+        let outputs = roles.into_iter().find(|it| it.name == role).map_or_default(|it| it.outputs);
         assert_eq!(outputs.before(), 0, "the scenario has too many outputs");
         outputs.recent.iter().map(parse).collect()
     }

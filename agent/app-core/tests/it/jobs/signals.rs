@@ -1,6 +1,6 @@
 //! Signals for a role with code: none is lost or repeated, and an answer reaches only the question that its sender saw.
 
-use rand::Rng;
+use rand::RngExt;
 use rekindle_statemachine::apps::command::{AppCommand, Refusal};
 use rekindle_statemachine::apps::inbox::Delivery;
 use rekindle_statemachine::apps::payload::Payload;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rekindle_statemachine::apps::command::{AppCommand, SignalRequest};
 use rekindle_statemachine::apps::inbox::{Delivery, callback_name};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_app_core::ProcessId;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Host, ResumeRepair};
@@ -226,9 +226,7 @@ impl Run {
                 self.wait()?;
             }
             send_directives(&mut self.cluster, std::slice::from_mut(&mut self.agent));
-            for (signal, intent) in
-                self.world.receiver.as_mut().map(|it| it.arrivals(&self.cluster)).unwrap_or_default()
-            {
+            for (signal, intent) in self.world.receiver.as_mut().map_or_default(|it| it.arrivals(&self.cluster)) {
                 self.world.provider.perform(format!("signal {signal}"), self.world.intents[intent].1, false);
             }
         }

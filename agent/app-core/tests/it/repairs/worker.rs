@@ -98,7 +98,7 @@ impl Instance {
             ToWorker::Adopt { order, key, .. } => self.adopted = Some((order, key, parse(body))),
             ToWorker::Start { role, undo, ledger, .. } => {
                 self.role = role;
-                self.renewals = ledger.as_ref().map(|it| it.callbacks.clone()).unwrap_or_default();
+                self.renewals = ledger.as_ref().map_or_default(|it| it.callbacks.clone());
                 if let Some(settle) = ledger.and_then(|it| it.settle) {
                     let (number, request) = world.intents[parse::<usize>(settle.intent.as_bytes())];
                     self.step(0, (number, settle.key, request), world);
@@ -356,7 +356,7 @@ impl Instance {
     fn step(&mut self, task: usize, (number, key, request): (usize, String, Request), world: &mut World) {
         let kind = request.kind;
         let post = (kind == Kind::Mail && world.receiver.is_some()).then(Receiver::address);
-        let body = post.as_ref().map(|_| world.intents.len().to_string()).unwrap_or_default();
+        let body = post.as_ref().map_or_default(|_| world.intents.len().to_string());
         let mut call = json!({
             "idempotent": true, "compensable": kind == Kind::Book, "readonly": kind == Kind::Read, "intent": world.intents.len().to_string(),
             "signature": signature(request),

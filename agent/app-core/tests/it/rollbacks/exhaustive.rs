@@ -1,6 +1,6 @@
 //! Compares recovery lines with a search over all cuts.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rekindle_statemachine::apps::rollback::{Points, Trace};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use rekindle_app_core::handover::{Custody, Mark, WorkerId};
 use rekindle_app_core::{Effect, ProcessId, Remote};

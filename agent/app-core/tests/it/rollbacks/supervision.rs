@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::Rng;
+use rand::RngExt;
 use rekindle_statemachine::apps::checkpoints::Checkpointing;
 use rekindle_statemachine::apps::command::{Action, AppCommand};
 use rekindle_statemachine::apps::directive::Assignment;

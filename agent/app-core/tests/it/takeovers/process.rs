@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rekindle_app_core::ProcessId;
 use rekindle_statemachine::apps::command::Host;
@@ -133,9 +133,7 @@ impl Process {
         if matches!(header, ToWorker::Start { .. }) {
             link.instances.insert(instance, Instance::default());
         }
-        for reaction in
-            link.instances.get_mut(&instance).map(|it| it.take(&header, outside.is_limited)).unwrap_or_default()
-        {
+        for reaction in link.instances.get_mut(&instance).map_or_default(|it| it.take(&header, outside.is_limited)) {
             link.send(instance, reaction);
         }
         match header {

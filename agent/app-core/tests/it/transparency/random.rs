@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_protocol::image::RoleId;
 
 use super::program::Stage::{Act, Checkpoint, Choose, Receive, Send, Share};
@@ -62,7 +62,7 @@ pub(super) fn generate(seed: u64, templates: &[Template]) -> (Program, Scenario)
     // The members of a pool can claim only each other's steps.
     let is_pool = !template.specs[0].network.families.is_empty();
     let all = if is_pool { Kind::STEPS.to_vec() } else { [&Kind::SEARCHED[..], &[Kind::Signal]].concat() };
-    let mut kinds: Vec<Kind> = all.choose_multiple(random, 3).copied().collect();
+    let mut kinds: Vec<Kind> = all.sample(random, 3).copied().collect();
     kinds.extend(Kind::STEPS[..3].choose(random));
     let rounds = random.random_range(1..=3);
     let most = if template.blocks == 1 { 6 } else { 3 };
@@ -71,7 +71,7 @@ pub(super) fn generate(seed: u64, templates: &[Template]) -> (Program, Scenario)
 
     let mut choices = vec![Variation::Same, if is_pool { Variation::Reassigned } else { Variation::Same }];
     let differences = 2 * random.random_range(0..4_usize);
-    choices.extend(Variation::OF_ACTIONS.choose_multiple(random, differences));
+    choices.extend(Variation::OF_ACTIONS.sample(random, differences));
     let variations = (0..6).filter_map(|_| choices.choose(random).copied()).collect();
     let span = ACTION_MOVES * (1 + blocks.iter().flatten().flatten().count());
     let (mut faults, mut at) = (Vec::new(), span / 8);

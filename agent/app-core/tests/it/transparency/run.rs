@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_app_core::ProcessId;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::StateMachine;
@@ -170,7 +170,7 @@ impl<'a> Run<'a> {
                 self.make(next)?;
             }
             send_directives(&mut self.cluster, std::slice::from_mut(&mut self.agent));
-            for (signal, request) in self.receiver.as_mut().map(|it| it.arrivals(&self.cluster)).unwrap_or_default() {
+            for (signal, request) in self.receiver.as_mut().map_or_default(|it| it.arrivals(&self.cluster)) {
                 self.outside.receive(signal, request);
             }
             if self.outside.has_deviated {

@@ -631,7 +631,7 @@ impl Instance {
         call: Option<CallInfo>,
         compensates: Option<u64>,
     ) {
-        let body = call.as_ref().filter(|call| call.post.is_some()).map(|call| call.intent.clone()).unwrap_or_default();
+        let body = call.as_ref().filter(|call| call.post.is_some()).map_or_default(|call| call.intent.clone());
         let step = FromWorker::Step {
             request: self.await_answer(pending),
             key: format!("{key}/{attempt}"),

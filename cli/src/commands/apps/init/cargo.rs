@@ -10,12 +10,14 @@ pub(super) const MANIFEST: &str = "Cargo.toml";
 pub(super) const VENDOR: &str = "vendor/rekindle";
 /// Where the template finds the SDK as a member of this workspace.
 const SDK_IN_WORKSPACE: &str = "../../../clients/rust-sdk";
+/// Tells Cargo that the template does not inherit the lints of this workspace.
+const NO_LINTS: &str = "\n[lints]\n";
 /// Cargo's own directories beside the executables.
 const RESERVED_NAMES: [&str; 4] = ["build", "deps", "examples", "incremental"];
 
 /// Adapts the template's manifest, in which the package has the app's name.
 pub(super) fn project_manifest(template: &str, app: &str) -> String {
-    let manifest = template.replace(SDK_IN_WORKSPACE, &format!("{VENDOR}/rekindle-sdk"));
+    let manifest = template.replace(SDK_IN_WORKSPACE, &format!("{VENDOR}/rekindle-sdk")).replace(NO_LINTS, "");
     if app.starts_with(|first: char| first.is_ascii_digit()) || RESERVED_NAMES.contains(&app) {
         return manifest.replace(&format!("name = \"{app}\""), &format!("name = \"app-{app}\""));
     }

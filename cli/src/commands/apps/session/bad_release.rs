@@ -283,7 +283,7 @@ impl Unmatched {
                 format!("--role matches nothing: no session has a role or family `{}`", role.unwrap_or_default())
             }
             Unmatched::Step => {
-                let owner = role.map(|role| format!(" of role `{role}`")).unwrap_or_default();
+                let owner = role.map_or_default(|role| format!(" of role `{role}`"));
                 format!("--step matches nothing: no session from that time has a step or child `{step}`{owner}")
             }
             Unmatched::Time => {

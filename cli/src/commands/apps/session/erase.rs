@@ -23,7 +23,7 @@ const MAX_RECEIPT_BYTES: u64 = 1 << 30;
 pub(super) async fn run(client: &Client, args: &EraseArgs, output: &Output) -> Result<ExitCode> {
     let file = args.receipt.as_deref();
     let continued = file.filter(|file| file.exists()).map(read).transpose()?;
-    let earlier = continued.as_ref().map(|receipt| receipt.sessions.clone()).unwrap_or_default();
+    let earlier = continued.as_ref().map_or_default(|receipt| receipt.sessions.clone());
     let request = v1::AppEraseRequest {
         ids: args.sessions.clone(),
         labels: labels(&args.label)?,

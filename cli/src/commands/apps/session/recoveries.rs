@@ -37,7 +37,7 @@ fn show(id: &str, number: Option<u32>, global: &Global, output: &Output) -> Resu
     let rollback = session.rollbacks.iter().rfind(|rollback| rollback.time_ms == found.1.time_ms);
     let mut explained = value(found);
     explained["rollback"] = rollback.map(rollbacks::json).into();
-    let lines = rollback.map(rollbacks::lines).unwrap_or_default();
+    let lines = rollback.map_or_default(rollbacks::lines);
     output.value(&explained, |_| [vec![line(found)], lines].concat().join("\n  "))
 }
 

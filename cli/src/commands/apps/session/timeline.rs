@@ -72,7 +72,7 @@ fn table(timeline: &v1::AppTimeline, started_ms: u64) -> String {
         }
         let time = format!("+{}", duration(it.time_ms.saturating_sub(started_ms)));
         let kind = if it.awaits_signal { "wait".to_owned() } else { kind_name(it.kind()) };
-        vec![time, role, kind, name, outcome, it.duration_ms.map(duration).unwrap_or_default()]
+        vec![time, role, kind, name, outcome, it.duration_ms.map_or_default(duration)]
     };
     let rows = tabulate(&["TIME", "ROLE", "KIND", "NAME", "OUTCOME", "DURATION"], timeline.entries.iter().map(cells));
     let details = [Vec::new()].into_iter().chain(timeline.entries.iter().map(details));
@@ -97,8 +97,8 @@ fn details(it: &v1::AppTimelineEntry) -> Vec<(String, String)> {
     let input = if it.kind() == Kind::Step { "arguments" } else { "payload" };
     let due =
         if it.outcome() == v1::AppOutcome::Waiting && it.due_ms > 0 { text::time(it.due_ms) } else { String::new() };
-    let earlier = it.attempts.split_last().map(|(_, earlier)| earlier).unwrap_or_default().iter().map(|attempt| {
-        let took = attempt.duration_ms.map(|ms| format!(" after {}", duration(ms))).unwrap_or_default();
+    let earlier = it.attempts.split_last().map_or_default(|(_, earlier)| earlier).iter().map(|attempt| {
+        let took = attempt.duration_ms.map_or_default(|ms| format!(" after {}", duration(ms)));
         let outcome = format!("{}{took}", outcome_name(attempt.outcome()).unwrap_or_default());
         let text = if attempt.error.is_empty() { outcome } else { format!("{outcome}: {}", attempt.error) };
         (format!("attempt {}", attempt.number), text)
@@ -109,7 +109,7 @@ fn details(it: &v1::AppTimelineEntry) -> Vec<(String, String)> {
     let before = [("session", &it.session), (input, arguments), ("due", &due)].map(named);
     let error = if it.kind() == Kind::Recovery { "cause" } else { "error" };
     let after = [("progress", &it.progress), ("result", result), (error, &it.error)].map(named);
-    let exchange = call.as_ref().map(model_lines).unwrap_or_default();
+    let exchange = call.as_ref().map_or_default(model_lines);
     before.into_iter().chain(earlier).chain(exchange).chain(after).filter(|(_, value)| !value.is_empty()).collect()
 }
 

@@ -47,7 +47,7 @@ impl<'a> Role<'a> {
     fn effect(&self) -> String {
         let rollback = (!self.rolls_back.is_empty()).then(|| format!("may roll back {}", folded(&self.rolls_back)));
         if !self.restarts {
-            let rollback = rollback.map(|text| format!(", and {text}")).unwrap_or_default();
+            let rollback = rollback.map_or_default(|text| format!(", and {text}"));
             return format!("stays down{rollback}; its peers take their `crash` branches");
         }
         let recovery = rollback.as_deref().unwrap_or("replays alone from its last checkpoint");

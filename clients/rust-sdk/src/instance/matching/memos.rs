@@ -19,7 +19,7 @@ pub(crate) struct Memos {
 
 impl Memos {
     pub(crate) fn new(port: &Port, matching: Option<&Matching>) -> Self {
-        let values = matching.map(|matching| matching.memos.clone()).unwrap_or_default();
+        let values = matching.map_or_default(|matching| matching.memos.clone());
         Memos { port: matching.map(|_| port.clone()), values, difference: None }
     }
 

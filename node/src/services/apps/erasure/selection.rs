@@ -51,7 +51,7 @@ impl Selection {
         ids.extend(self.ids.iter().cloned());
         let mut wanted = continued.ids();
         wanted.extend(ids.iter().cloned());
-        wanted.extend(self.restored.as_ref().map(Receipt::ids).unwrap_or_default());
+        wanted.extend(self.restored.as_ref().map_or_default(Receipt::ids));
         let candidates = candidates::oldest_first(cluster, wanted).await?;
         let is_root = |session: &v1::AppSession| {
             ids.contains(&session.id) || self.restored.iter().chain([continued]).any(|it| it.lists(session))

@@ -46,7 +46,7 @@ fn parse_rate(text: &str, burst: Option<u32>) -> Option<Rate> {
 pub(crate) fn of_app(state: &StateMachine, app: &str) -> Vec<v1::AppLimit> {
     let apps = state.apps();
     let Some((_, latest)) = apps.latest(app) else { return Vec::new() };
-    let mut limits = apps.rollout(app).map(|rollout| rollout.limits.clone()).unwrap_or_default();
+    let mut limits = apps.rollout(app).map_or_default(|rollout| rollout.limits.clone());
     limits.extend(latest.spec.limits.clone());
     let described = limits.into_iter().map(|(name, limit)| {
         let (held, waiting) = state.app_index().permits(app, &name);
@@ -71,7 +71,7 @@ pub(crate) fn overrides(
     let (name, key) = page_token.split_once('/').unwrap_or_default();
     let mut remaining = state.apps().limit_overrides(app, &StepLimit { name: name.to_owned(), key: key.to_owned() });
     let overrides = remaining.by_ref().take(PAGE_SIZE).map(describe).collect();
-    let next_page_token = remaining.next().map(|(it, _)| format!("{}/{}", it.name, it.key)).unwrap_or_default();
+    let next_page_token = remaining.next().map_or_default(|(it, _)| format!("{}/{}", it.name, it.key));
     Ok(v1::ListLimitOverridesReply { overrides, next_page_token })
 }
 

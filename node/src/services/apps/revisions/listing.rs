@@ -24,13 +24,13 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
         let in_use = own.iter().map(|(_, revision)| revision.version().into_owned()).collect();
         let workers = status::workers(hub, name, &own.iter().map(|(_, revision)| *revision).collect::<Vec<_>>());
         let revisions = own.into_iter().map(|(id, revision)| v1::AppRevision {
-            version: revision.spec.attached.as_ref().map(|attached| attached.version.clone()).unwrap_or_default(),
+            version: revision.spec.attached.as_ref().map_or_default(|attached| attached.version.clone()),
             absent_roles: status::absent_roles(&revision.spec, &services),
             stranded: hub.rollouts.stranded().values().filter(|stranded| stranded.tried_at.1 == id).count() as u64,
             number: revision.number,
             deployed_ms: revision.deployed.0,
             sessions: index.sessions_of(id),
-            protocol: revision.spec.workflow("").map(|own| own.network.name.clone()).unwrap_or_default(),
+            protocol: revision.spec.workflow("").map_or_default(|own| own.network.name.clone()),
             roles: revision.spec.workflow("").iter().flat_map(|own| &own.roles).map(|it| it.name.clone()).collect(),
             workflows: revision.spec.workflows.values().map(|workflow| workflow.0.name()).collect(),
         });
@@ -46,7 +46,7 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             schedules: Describer::new(&state, access, now).declared(name),
             client_schedules: app.schedules.client_rows() as u64,
             sessions: index.statuses(name).map(|(status, count)| (status.name().to_owned(), count)).collect(),
-            workflows: apps.latest(name).map(|(_, latest)| workflows(latest, index)).unwrap_or_default(),
+            workflows: apps.latest(name).map_or_default(|(_, latest)| workflows(latest, index)),
             limits: super::limits::of_app(&state, name),
             deleted: app.latest.is_none(),
             max_concurrent: app.max_concurrent.unwrap_or(0),

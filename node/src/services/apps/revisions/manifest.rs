@@ -498,7 +498,7 @@ impl Manifest {
                 name: schedule.name,
                 cron: schedule.cron,
                 timezone: schedule.timezone.unwrap_or_else(|| "UTC".to_owned()),
-                input: schedule.input.map(|input| Payload::json(input.get())).unwrap_or_default(),
+                input: schedule.input.map_or_default(|input| Payload::json(input.get())),
                 overlap: schedule.overlap == Overlap::Allow,
                 max_late_ms: schedule.max_late_ms,
             };

@@ -91,7 +91,7 @@ fn invalid(report: &Report) -> RequestError {
 /// The sizes that a client asks for, by family. A name may also be a size parameter, and sets every family that shares it.
 fn asked_sizes(spec: &RevisionSpec, asked: &HashMap<String, u32>) -> Result<Sizes, RequestError> {
     let name = spec.source.global_protocol.as_deref();
-    let families = spec.source.load().map(|program| program.families(name)).unwrap_or_default();
+    let families = spec.source.load().map_or_default(|program| program.families(name));
     let mut sizes = Sizes::new();
     for (name, size) in asked.iter().collect::<BTreeMap<_, _>>() {
         let shown = excerpt(name, limits::NAME_BYTES);

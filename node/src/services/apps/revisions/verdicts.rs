@@ -188,7 +188,7 @@ impl Prospects {
         if let Some(doubt) = doubt.as_ref().filter(|doubt| doubt.is_miscount() && !self.is_forced) {
             return Some(Verdict { can_force: true, ..self.misfit(Obstacle::from(doubt).text) });
         }
-        let patches_off = self.change.unpatched.as_ref().map(|it| it.compiled.patches_off()).unwrap_or_default();
+        let patches_off = self.change.unpatched.as_ref().map_or_default(|it| it.compiled.patches_off());
         Some(Verdict { route, patches_off, ..with_doubt(Finding::Compatible, doubt.as_ref()).into() })
     }
 
@@ -272,7 +272,7 @@ impl Candidate {
     /// `None` if only the session's revision changes. `session` has the binding that it is to get.
     pub(crate) fn command(self, session: &AppSession, (revision, target): (RevisionId, &RevisionSpec)) -> Option<Move> {
         let Position { places, doubt } = self.position;
-        let doubt = doubt.map(|doubt| doubt.to_string()).unwrap_or_default();
+        let doubt = doubt.map_or_default(|doubt| doubt.to_string());
         self.moved.is_some().then(|| Move {
             id: session.id.clone(),
             tried_at: (session.generation, session.placement.epoch, session.revision),

@@ -129,7 +129,7 @@ impl<'a> Describer<'a> {
         });
         let blocked_reason = match capacity(apps, self.state.app_index(), found) {
             Ok(_) => String::new(),
-            Err(Refusal::QueueFull(reason)) => next.filter(|at| *at <= self.now).map(|_| reason).unwrap_or_default(),
+            Err(Refusal::QueueFull(reason)) => next.filter(|at| *at <= self.now).map_or_default(|_| reason),
             Err(refusal) => refusal.to_string(),
         };
         let client = found.client();
@@ -144,8 +144,8 @@ impl<'a> Describer<'a> {
                 content_type: schedule.input.content_type.clone(),
                 data: schedule.input.data.clone(),
             }),
-            labels: client.map(|it| it.labels.clone().into_iter().collect()).unwrap_or_default(),
-            key: client.map(|it| it.key.clone()).unwrap_or_default(),
+            labels: client.map_or_default(|it| it.labels.clone().into_iter().collect()),
+            key: client.map_or_default(|it| it.key.clone()),
             allows_overlap: schedule.overlap,
             max_late_ms: schedule.max_late_ms,
             next_ms: next.unwrap_or_default().0,

@@ -58,7 +58,7 @@ pub(super) fn answer(
     };
     let Answer { label, payload } = serde_json::from_slice(&body.data)
         .map_err(|error| RequestError::invalid(format!("the answer must be JSON with a `label`: {error}")))?;
-    let payload = payload.map(|json| Payload::json(json.get().to_owned())).unwrap_or_default();
+    let payload = payload.map_or_default(|json| Payload::json(json.get().to_owned()));
     let (id, role, question) = (id.clone(), link.role.to_owned(), Some(link.question.number));
     Ok(Some(SignalRequest { id, role, label, payload, question }))
 }

@@ -265,8 +265,8 @@ impl Found {
                 (v1::AppTimeline { graphs, ..recorded }, Reach::of_session(session, &revision.spec))
             }
             Found::Finished(record) => {
-                let steps = saved.filter(|_| is_fork(&record.1)).map(borrowed::of_saved).unwrap_or_default();
-                (timeline::timeline(&record.1.timeline, steps, &shown), saved.map(Reach::of_saved).unwrap_or_default())
+                let steps = saved.filter(|_| is_fork(&record.1)).map_or_default(borrowed::of_saved);
+                (timeline::timeline(&record.1.timeline, steps, &shown), saved.map_or_default(Reach::of_saved))
             }
         };
         let roles: BTreeMap<&str, RoleId> =
@@ -277,7 +277,7 @@ impl Found {
             }
             Found::Finished(_) => None,
         };
-        let repairs = reopened.as_ref().map(|(it, revision)| Reach::exact(it, &revision.spec)).unwrap_or_default();
+        let repairs = reopened.as_ref().map_or_default(|(it, revision)| Reach::exact(it, &revision.spec));
         let ledger = reopened.as_ref().and_then(|(session, _)| session.peek_rollbacks());
         for step in timeline.entries.iter_mut().filter(|entry| !entry.key.is_empty()) {
             let Some(&role) = roles.get(step.role.as_str()) else { continue };

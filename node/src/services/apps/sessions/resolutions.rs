@@ -51,7 +51,7 @@ pub(crate) async fn resolve(
         None => cluster.consensus.history().get(&history::summary_key(generation)).map_err(unreadable)?.map(Vec::from),
     };
     let reply = v1::AppResolveReply { steps: steps.iter().map(|it| convert::step(it, &roles)).collect() };
-    let who = caller.operation().map(|it| it.who.clone()).unwrap_or_default();
+    let who = caller.operation().map_or_default(|it| it.who.clone());
     let command = AppCommand::Resolve(Box::new(Resolve { id, generation, steps, who, reason, summary }));
     service.commit(caller, Some(request_id), command).await?;
     Ok(reply)

@@ -93,7 +93,7 @@ pub(super) async fn go_back(
     let saved = run_blocking(|| Saved::copy(&session, &own.spec));
     options.round_start = target.as_ref().filter(|it| it.step.is_none()).and_then(|it| saved.round_start(it.role));
     let objection = repairs::check_targets(&saved, target.as_ref(), &mut options).map_err(refuse)?;
-    let kept_steps = options.repair.as_mut().map(|repair| keyed_steps::take_kept(&saved, repair)).unwrap_or_default();
+    let kept_steps = options.repair.as_mut().map_or_default(|repair| keyed_steps::take_kept(&saved, repair));
     let Continuation { revision, spec, network, renumbered } =
         continuation(cluster, &found.summary(), &saved, request.upgrade).await?;
     let is_outdated = || named.is_some() && repair_versions::has_newer_service(cluster, &session, &own.spec);
@@ -180,8 +180,8 @@ fn cause(caller: &Caller, request: &v1::AppRewindRequest, options: &RewindOption
         Some(step) if options.repair.is_some() || options.result.is_some() => format!("a repair of step `{step}`"),
         _ => "a rewind".to_owned(),
     };
-    let who = caller.operation().map(|it| format!(" by {}", it.who)).unwrap_or_default();
-    let why = given(&request.reason).map(|reason| format!(": {reason}")).unwrap_or_default();
+    let who = caller.operation().map_or_default(|it| format!(" by {}", it.who));
+    let why = given(&request.reason).map_or_default(|reason| format!(": {reason}"));
     cut(&format!("{what}{who}{why}"), PREVIEW_BYTES)
 }
 
@@ -195,7 +195,7 @@ fn options(
     let level = cluster.replica.state().level();
     let choices = Choices { kept: request.keep.clone(), asked_again: request.ask_again.clone() };
     let has_choices = !choices.is_empty();
-    let answers = Some(choices).filter(|_| repair.is_none() && level.has(Feature::ExplicitChoices));
+    let answers = (repair.is_none() && level.has(Feature::ExplicitChoices)).then_some(choices);
     let options = RewindOptions { result, confirmed, undone, repair, answers, ..RewindOptions::default() };
     let names = options.confirmed.iter().chain(&options.undone).chain(&request.keep).chain(&request.ask_again);
     let bytes: usize = options.result.iter().chain(names).map(|it| it.len() + 1).sum();

@@ -151,7 +151,7 @@ impl Matches {
     fn admits(&mut self, session: Generation, limit: usize) -> bool {
         self.examined += 1;
         // Collect one match more than the limit, to find out whether another page follows.
-        self.next = Some(session).filter(|_| self.sessions.len() > limit || self.examined > MAX_EXAMINED);
+        self.next = (self.sessions.len() > limit || self.examined > MAX_EXAMINED).then_some(session);
         self.next.is_none()
     }
 
@@ -163,7 +163,7 @@ impl Matches {
         let next = sessions.get(limit).map(|summary| summary.generation).or(next);
         v1::AppListReply {
             sessions: sessions.into_iter().take(limit).map(convert::summary).collect(),
-            next_page_token: next.map(|generation| generation.to_string()).unwrap_or_default(),
+            next_page_token: next.map_or_default(|generation| generation.to_string()),
         }
     }
 }

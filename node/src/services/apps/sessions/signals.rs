@@ -167,7 +167,7 @@ fn published(found: Found, role: &str) -> Result<(v1::AppQueryReply, bool), Requ
     let (named, details) = (found.role(role)?, found.into_details());
     let values = &details.published;
     let id = values.keys().next().filter(|_| role.is_empty() && !values.contains_key(&named)).unwrap_or(&named);
-    let role = details.roles.get(id.index()).map(|role| role.name.clone()).unwrap_or_default();
+    let role = details.roles.get(id.index()).map_or_default(|role| role.name.clone());
     let is_asking = !details.waits.is_empty() || details.roles.iter().any(|role| role.question.is_some());
     Ok((v1::AppQueryReply { value: values.get(id).cloned().map(Into::into), role }, is_active && !is_asking))
 }

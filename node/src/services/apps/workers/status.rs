@@ -111,7 +111,7 @@ pub(super) fn absence(spec: &RevisionSpec, binding: &Binding, role: &str, servic
             format!(", or for `app.run` with the id `{}`", pin.root)
         };
     }
-    let version = binding.version_of(spec, role).map(|version| format!(" at version `{version}`")).unwrap_or_default();
+    let version = binding.version_of(spec, role).map_or_default(|version| format!(" at version `{version}`"));
     Some(format!("waiting for a worker of {kind} `{role}`{version}{detail}"))
 }
 

@@ -113,7 +113,7 @@ impl Writer<'_> {
             let mut informed = vec![at, told];
             let mut branch = self.message(at, told, label);
             if told == "W[*]" && self.chance(25) {
-                let onward = third.map(|third| self.message("W[i]", third, label)).unwrap_or_default();
+                let onward = third.map_or_default(|third| self.message("W[i]", third, label));
                 branch = format!("par i in W {{ {} {onward} }}", self.message(at, "W[i]", label));
             } else if let Some(third) = third.filter(|_| self.chance(85)) {
                 let from = if relayed == self.chance(85) { told } else { at };

@@ -129,7 +129,7 @@ impl Listener {
 
     /// Equal for waits with the same name, subject and timeout.
     pub fn digest(&self, timeout_ms: u64) -> u64 {
-        let subject = self.about.as_ref().map(subject::digest).unwrap_or_default();
+        let subject = self.about.as_ref().map_or_default(subject::digest);
         let hash = blake3::hash(format!("{}\n{subject}\n{timeout_ms}", self.name).as_bytes());
         u64::from_be_bytes(hash.as_bytes().first_chunk().copied().unwrap_or_default())
     }
@@ -338,7 +338,7 @@ impl Signals {
     }
 
     pub(crate) fn waits(&self) -> std::slice::Iter<'_, Wait> {
-        self.inbox().map(|inbox| inbox.waits.iter()).unwrap_or_default()
+        self.inbox().map_or_default(|inbox| inbox.waits.iter())
     }
 
     /// Whether a signal with this label waits for the role to send it.

@@ -184,7 +184,7 @@ impl RevisionSpec {
 
     /// The roles of the service whose version is the revision's; empty if that has all.
     pub fn leading_roles(&self) -> BTreeSet<String> {
-        self.attached.as_ref().map(|attached| attached.roles.clone()).unwrap_or_default()
+        self.attached.as_ref().map_or_default(|attached| attached.roles.clone())
     }
 
     /// Whether a role runs in the revision's own version.

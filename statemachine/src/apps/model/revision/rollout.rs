@@ -254,7 +254,7 @@ impl Rollout {
             rank: self.preference(service),
             age: build.map_or_else(|| self.rank(&service.version, &service.roles), |build| build.rank),
             is_withdrawn,
-            superseded: build.map(|build| self.superseded_machines(build)).unwrap_or_default(),
+            superseded: build.map_or_default(|build| self.superseded_machines(build)),
             ..service.clone()
         }
     }

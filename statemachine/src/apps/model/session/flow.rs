@@ -70,7 +70,7 @@ pub struct SessionFlow(Option<Box<Queueing>>);
 
 impl SessionFlow {
     pub fn options(&self) -> Flow {
-        self.0.as_ref().map(|state| state.flow.clone()).unwrap_or_default()
+        self.0.as_ref().map_or_default(|state| state.flow.clone())
     }
 
     fn state_mut(&mut self) -> &mut Queueing {

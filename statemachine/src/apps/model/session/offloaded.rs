@@ -165,7 +165,7 @@ impl AnyPast for OffloadedPast {
     }
 
     fn references(&self) -> Vec<Reference> {
-        self.extras.as_ref().map(|extras| extras.references.clone()).unwrap_or_default()
+        self.extras.as_ref().map_or_default(|extras| extras.references.clone())
     }
 
     fn change(&mut self, change: PastChange) -> i64 {

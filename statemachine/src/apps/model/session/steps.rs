@@ -112,7 +112,7 @@ pub(crate) fn fold(
         step.role == role && step.name == name && step.attempts < attempts && step.verdict != Some(Verdict::Ok)
     };
     let earlier = steps.iter().rposition(is_earlier_attempt).map(|at| steps.remove(at));
-    let mut errors = earlier.map(|step| step.errors).unwrap_or_default();
+    let mut errors = earlier.map_or_default(|step| step.errors);
     errors.extend(deleted);
     errors.extend(outcome.filter(|outcome| outcome.verdict != Verdict::Ok).map(|outcome| outcome.error.clone()));
     errors.drain(..errors.len().saturating_sub(MAX_ERRORS));

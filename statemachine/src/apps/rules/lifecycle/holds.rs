@@ -81,7 +81,7 @@ fn lift(context: &mut ApplyContext<'_>, root: Generation, lifted: &[Hold], befor
 }
 
 fn holds_of(context: &ApplyContext<'_>, generation: Generation) -> Vec<Hold> {
-    context.state.session(generation).map(|it| it.lifecycle.holds().to_vec()).unwrap_or_default()
+    context.state.session(generation).map_or_default(|it| it.lifecycle.holds().to_vec())
 }
 
 /// Extends a client's pause to the session's attached descendants.
@@ -132,7 +132,7 @@ pub(crate) fn check_released(session: &SessionHead) -> Result<(), Refusal> {
 /// Holds the children that are past the line of the session's repair, and releases those that no longer are.
 pub(crate) fn follow_repair(context: &mut ApplyContext<'_>, generation: Generation) {
     let Some(session) = context.state.loaded(generation).filter(|_| context.level.has(Feature::Holds)) else { return };
-    let current = session.lifecycle.holds.as_ref().map(|it| it.children.clone()).unwrap_or_default();
+    let current = session.lifecycle.holds.as_ref().map_or_default(|it| it.children.clone());
     let wanted = children_past_line(context.state, session, &current);
     if wanted == current {
         return;

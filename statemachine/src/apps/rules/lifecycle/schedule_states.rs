@@ -60,7 +60,7 @@ fn carry_over(
     let continued = |old: &Schedule, new: &Schedule| {
         let kept = rows.get(&old.name).filter(|last| old.has_same_times(new) || last.is_paused());
         let (at, session) = kept.map_or((now, None), |last| (last.at, last.session));
-        let skipped = rows.get(&old.name).map(|last| last.skipped).unwrap_or_default();
+        let skipped = rows.get(&old.name).map_or_default(|last| last.skipped);
         ScheduleRow { at, session, skipped, ..fresh(rows.series(&old.name), new) }
     };
     let (named, mut unnamed): (Vec<_>, Vec<_>) =

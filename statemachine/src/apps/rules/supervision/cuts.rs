@@ -76,7 +76,7 @@ fn cut(
         let links = Trace::of(spec, session.network(spec), &journals)
             .links(&rollback.cuts, session.placement.rules().ordered_claims);
         let timers = withdrawals::recorded_timers(&rollbacks);
-        let dropped = rollback.terms.as_ref().map(|terms| terms.dropped.clone()).unwrap_or_default();
+        let dropped = rollback.terms.as_ref().map_or_default(|terms| terms.dropped.clone());
         let roles = session.past.roles.len();
         let withdrawn = cut_with_signals(
             &mut rollbacks,

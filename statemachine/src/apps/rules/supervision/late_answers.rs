@@ -37,7 +37,7 @@ impl AppSession {
         let mut forms = BTreeMap::new();
         let mut bytes = 0;
         for name in self.signals.inbox().into_iter().flat_map(|inbox| inbox.callbacks.keys()) {
-            let form = self.signals.expectation(name).map(|it| it.form.clone()).unwrap_or_default();
+            let form = self.signals.expectation(name).map_or_default(|it| it.form.clone());
             bytes += form.len();
             forms.insert(name.clone(), (bytes <= limits::SUPPLIED_BYTES).then_some(form));
         }

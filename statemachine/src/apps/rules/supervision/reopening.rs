@@ -63,7 +63,7 @@ impl AppSession {
             let effects = self.rollbacks_mut().of(id);
             effects.reopen(&ledger.effects_of(id).cloned().unwrap_or_default(), position);
             let last = effects.returned.as_ref().or(older.checkpoint.as_ref());
-            sent.push(last.map(|it| it.progress.sent.clone()).unwrap_or_default());
+            sent.push(last.map_or_default(|it| it.progress.sent.clone()));
         }
         for (id, (role, (mut older, _))) in (0..).map(RoleId).zip(self.past.roles.iter_mut().zip(copy.roles)) {
             older.events.truncate(older.index_of(role.journal.start()));

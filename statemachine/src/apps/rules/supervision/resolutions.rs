@@ -24,7 +24,7 @@ pub(crate) fn resolve(context: &mut ApplyContext<'_>, request: &Resolve) -> Resu
         return Ok(AppReply::Done);
     }
     let session = context.state.loaded(*generation).ok_or_else(changed)?;
-    let open = session.peek_rollbacks().map(|it| it.open_steps()).unwrap_or_default();
+    let open = session.peek_rollbacks().map_or_default(|it| it.open_steps());
     let mut open: Vec<&AffectedStep> = open.iter().collect();
     if !steps.iter().all(|step| take(&mut open, step)) {
         return Err(changed());

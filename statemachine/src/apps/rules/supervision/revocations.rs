@@ -31,7 +31,7 @@ pub(crate) fn concerned(apps: &Apps, command: &AppCommand) -> Vec<Generation> {
         }
         AppCommand::Report(report) if report.records.iter().any(|record| !undone_by(record).is_empty()) => {
             let ledger = apps.loaded(report.session).and_then(|session| session.past.rollbacks.as_ref());
-            ledger.map(|it| it.forks.clone()).unwrap_or_default()
+            ledger.map_or_default(|it| it.forks.clone())
         }
         _ => Vec::new(),
     }
@@ -44,7 +44,7 @@ pub(crate) fn register(context: &mut ApplyContext<'_>, fork: Generation) {
     let originals: Vec<Generation> =
         own.originals.iter().map(|it| it.generation).filter(|it| context.state.loaded(*it).is_some()).collect();
     for original in originals {
-        let mut forks = rollbacks_of(context, original).map(|it| it.forks.clone()).unwrap_or_default();
+        let mut forks = rollbacks_of(context, original).map_or_default(|it| it.forks.clone());
         forks.retain(|it| context.state.session(*it).is_some());
         forks.push(fork);
         drop(context.change(original, |session, _, _| session.rollbacks_mut().forks = forks));
@@ -77,7 +77,7 @@ fn undone_by(record: &Record) -> Vec<(RoleId, &str)> {
     match record {
         // A stopping session also compensates the steps in its checkpoints.
         Record::Event { role, event: Event::Step(outcome) } if outcome.verdict == Verdict::Ok => {
-            outcome.attempt.step().strip_prefix(UNDO_KEY).map(|key| vec![(*role, key), (*role, "")]).unwrap_or_default()
+            outcome.attempt.step().strip_prefix(UNDO_KEY).map_or_default(|key| vec![(*role, key), (*role, "")])
         }
         Record::Rollback(change) => match &**change {
             Change::Forget { role, key } => vec![(*role, split_id(key).1)],

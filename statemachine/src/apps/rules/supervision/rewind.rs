@@ -97,7 +97,7 @@ pub(crate) fn note_fork(session: &mut AppSession, network: &Network) {
         death: None,
     });
     note_rollback(session, &rollback);
-    let name = |role: RoleId| network.roles.get(role.index()).map(|it| it.name.clone()).unwrap_or_default();
+    let name = |role: RoleId| network.roles.get(role.index()).map_or_default(|it| it.name.clone());
     for cut in rollback.cuts.iter().filter(|cut| !cut.is_external) {
         let text = format!("goes back from event {} to event {}: {}", cut.from, cut.to, cut.reason.describe(name));
         session.log_line(cut.role, "info", text, rollback.time);

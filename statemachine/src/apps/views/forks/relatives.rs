@@ -27,7 +27,7 @@ impl Relative {
         Relative {
             summary: Summary::of(session, revision),
             has_stopped: session.lifecycle.stop.is_some(),
-            rollbacks: session.past.rollbacks.as_ref().map(|it| it.history.clone()).unwrap_or_default(),
+            rollbacks: session.past.rollbacks.as_ref().map_or_default(|it| it.history.clone()),
             result: Payload::default(),
             children: session.children.unfinished.iter().map(|child| child.request.id.0.clone()).collect(),
             has_lasting_effects: true,

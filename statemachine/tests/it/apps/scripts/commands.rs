@@ -306,7 +306,7 @@ impl Script {
             places,
             versions: <_>::default(),
             resize: None,
-            doubt: fit.doubt.map(|doubt| doubt.to_string()).unwrap_or_default(),
+            doubt: fit.doubt.map_or_default(|doubt| doubt.to_string()),
         }))
     }
 

@@ -16,7 +16,7 @@ use super::Script;
 use crate::trace;
 
 fn status(summary: &Summary) -> String {
-    let agent = summary.agent.as_ref().map(|agent| format!(" on {agent}")).unwrap_or_default();
+    let agent = summary.agent.as_ref().map_or_default(|agent| format!(" on {agent}"));
     let reason = if summary.reason.is_empty() { String::new() } else { format!(" ({})", summary.reason) };
     format!("{}{agent}{reason}", summary.status.name())
 }

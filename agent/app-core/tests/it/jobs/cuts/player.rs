@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{CRASH, Cursor, Network, Transition, split_member};
 use rekindle_statemachine::shared::Shared;
