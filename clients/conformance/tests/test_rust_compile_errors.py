@@ -93,10 +93,10 @@ def errors(directory: Path, program: str, protocol: str = PROTOCOL, warnings: st
     """The errors of rustc, as a user sees them."""
     (directory / "lib.rs").write_text(program)
     (directory / "checkout.scr").write_text(protocol)
-    libraries = BINARY.parent / "deps"
-    sdk = max(libraries.glob("librekindle_sdk-*.rlib"), key=lambda path: path.stat().st_mtime)
+    build = BINARY.parent / "build"
+    sdk = max(build.glob("rekindle-sdk/*/out/librekindle_sdk-*.rlib"), key=lambda path: path.stat().st_mtime)
     command = ["rustc", directory / "lib.rs", "--edition=2024", "--crate-type=lib", "--emit=metadata,dep-info"]
-    command += [f"--out-dir={directory}", f"-Ldependency={libraries}", f"--extern=rekindle_sdk={sdk}"]
+    command += [f"--out-dir={directory}", f"--extern=rekindle_sdk={sdk}", *(f"-Ldependency={it}" for it in build.glob("*/*/out"))]
     command += ["--error-format=json", f"--{warnings}=warnings"]
     environment = os.environ | {"CARGO_MANIFEST_DIR": str(directory)}
     # The working directory selects the repository's toolchain.

@@ -134,11 +134,20 @@ fn main() -> Result<(), Failure> {
 }
 ";
 
-/// The most recent build of the worker library, next to this test binary.
-fn library() -> PathBuf {
+fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(folder).into_iter().flatten().map(|entry| entry.expect("an entry").path())
+}
+
+/// Cargo's output folders, `build/PACKAGE/HASH/out`. This test binary is in one of them.
+fn output_folders() -> Vec<PathBuf> {
     let own = std::env::current_exe().expect("a path");
-    let beside = fs::read_dir(own.parent().expect("a folder")).expect("readable");
-    let files = beside.map(|entry| entry.expect("an entry").path()).filter(|path| {
+    let packages = entries(own.ancestors().nth(4).expect("Cargo's build folder"));
+    packages.flat_map(|package| entries(&package)).map(|unit| unit.join("out")).collect()
+}
+
+/// The most recent build of the worker library.
+fn library(folders: &[PathBuf]) -> PathBuf {
+    let files = folders.iter().flat_map(|folder| entries(folder)).filter(|path| {
         let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
         name.starts_with("librekindle_worker-") && path.extension().is_some_and(|extension| extension == "rlib")
     });
@@ -150,12 +159,13 @@ fn library() -> PathBuf {
 fn rustc_accepts_correct_workers_and_rejects_wrong_ones() {
     let folder = TempDir::new().expect("a folder");
     generate(folder.path(), "B", "rust");
-    let library = library();
+    let outputs = output_folders();
+    let library = library(&outputs);
     let rustc = |program: &str| {
         fs::write(folder.path().join("shop.rs"), program).expect("writable");
         let mut command = Command::new("rustc");
-        command.args(["--edition", "2021", "--emit", "metadata", "-D", "warnings", "shop.rs", "-L"]);
-        command.arg(library.parent().expect("a folder"));
+        command.args(["--edition", "2021", "--emit", "metadata", "-D", "warnings", "shop.rs"]);
+        command.args(outputs.iter().map(|folder| format!("-Ldependency={}", folder.display())));
         command.arg("--extern").arg(format!("rekindle_worker={}", library.display()));
         says(command.current_dir(&folder))
     };

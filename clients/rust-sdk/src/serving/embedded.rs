@@ -21,8 +21,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) fn binary() -> PathBuf {
     let built = || {
         let executable = std::env::current_exe().ok()?;
-        let tests = executable.parent().filter(|directory| directory.ends_with("deps"))?;
-        Some(tests.with_file_name("rekindle")).filter(|path| path.is_file())
+        // Cargo builds a test in `build/PACKAGE/HASH/out`.
+        let build = executable.ancestors().nth(4).filter(|directory| directory.ends_with("build"))?;
+        let is_test = executable.parent()?.ends_with("out");
+        Some(build.with_file_name("rekindle")).filter(|path| is_test && path.is_file())
     };
     let named = std::env::var_os("REKINDLE").filter(|path| !path.is_empty());
     named.map(PathBuf::from).or_else(built).unwrap_or_else(|| "rekindle".into())

@@ -38,7 +38,7 @@ async fn count(shelves: &Mutex<u32>) -> Result<u32> {
 }
 
 async fn export(session: &str, directory: &str) -> Result<Output> {
-    let built = std::env::current_exe()?.with_file_name("../rekindle");
+    let built = std::env::current_exe()?.with_file_name("../../../../rekindle");
     let mut export = Command::new(std::env::var_os("REKINDLE").map_or(built, PathBuf::from));
     Ok(export.args(["session", "export", session, "--to", directory]).output().await?)
 }
