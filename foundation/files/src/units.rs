@@ -15,6 +15,9 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     }
     let plain = text.trim().replace('_', "");
     let (number, unit) = plain.split_at(plain.find(char::is_alphabetic).unwrap_or(plain.len()));
+    if unit.is_empty() && number.contains('.') {
+        return Err(invalid("a fraction needs a unit; write for example 1.5GiB"));
+    }
     let unit = unit.to_lowercase();
     let unit = match unit.trim_end_matches('s') {
         "byte" => "b",
