@@ -11,7 +11,7 @@ import { appName, labelTexts, sessionInfo, statusNumber, toPayload } from "./mes
 import type { SessionInfo, Status } from "./models.js";
 import { Router } from "./router.js";
 import { Schedules } from "./schedules.js";
-import { resolveSettings } from "./settings.js";
+import { type ClientOptions, resolveSettings } from "./settings.js";
 
 declare module "../errors.js" {
   interface InputMismatch {
@@ -21,19 +21,6 @@ declare module "../errors.js" {
 }
 
 const PAGE_SIZE = 200;
-
-/** Each option defaults to the CLI's environment variable, such as `REKINDLE_ENDPOINTS` or `REKINDLE_TOKEN_FILE`. */
-export interface ClientOptions {
-  /** `host:port` of some or all nodes, as a list or separated by commas. `https://host:port` requires TLS. */
-  endpoints?: string | readonly string[];
-  /** How long a call is retried while no leader answers. Default: 30 s. */
-  timeout?: Duration;
-  token?: string;
-  tokenFile?: string;
-  secretFile?: string;
-  /** Holds `ca.pem`, `cert.pem` and `key.pem`. With a worker token, `ca.pem` is enough. */
-  tlsDir?: string;
-}
 
 export interface StartOptions {
   /** Up to 256 bytes. Default: a random UUID. */

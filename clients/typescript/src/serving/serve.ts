@@ -3,7 +3,8 @@
 import { randomInt } from "node:crypto";
 
 import { App } from "../app.js";
-import { Client, type ClientOptions } from "../client/client.js";
+import { Client } from "../client/client.js";
+import type { ClientOptions } from "../client/settings.js";
 import { resolveSettings } from "../client/settings.js";
 import { milliseconds } from "../durations.js";
 import { UsageError } from "../errors.js";

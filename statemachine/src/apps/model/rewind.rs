@@ -4,8 +4,8 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
+use super::RevisionId;
 use super::interactions::ledger::{Choices, OpenUrls};
-use super::{Origin, RevisionId, Rollback};
 use crate::encoding::is_default;
 use crate::ids::RequestId;
 use crate::shared::Shared;
@@ -89,13 +89,6 @@ impl Rewind {
         self.options.as_ref()?.answers.as_ref()
     }
 
-    /// Makes a repair hold the children past the line of its plan.
-    pub fn hold_children(&mut self, plan: &Rollback) {
-        if let Some(repair) = self.options.as_mut().and_then(|it| it.repair.as_mut()) {
-            repair.line = plan.cuts.iter().map(|cut| (cut.role, cut.to)).collect();
-        }
-    }
-
     /// Whether it needs `Feature::Holds`.
     pub(crate) fn uses_holds(&self) -> bool {
         self.repair().is_some_and(|it| !it.line.is_empty())
@@ -122,19 +115,6 @@ impl Rewind {
         self.repair().is_some_and(|it| {
             it.open_urls.is_some() || it.renews_uuids || !it.further_targets.is_empty() || !it.withdrawn_urls.is_empty()
         })
-    }
-
-    /// The origin and the cause of its rollback.
-    pub fn describe(&self) -> (Origin, String) {
-        let (origin, cause) = if self.is_fork {
-            (Origin::Fork, "the session is a fork")
-        } else if self.repair().is_some() {
-            (Origin::Repair, "a client asked for a repair")
-        } else {
-            (Origin::Rewind, "a client asked for a rewind")
-        };
-        let given = self.options.as_ref().map(|it| it.cause.as_str()).filter(|it| !it.is_empty());
-        (origin, given.unwrap_or(cause).to_owned())
     }
 }
 

@@ -481,3 +481,25 @@ impl Change {
         }
     }
 }
+
+impl Rewind {
+    /// Makes a repair hold the children past the line of its plan.
+    pub fn hold_children(&mut self, plan: &Rollback) {
+        if let Some(repair) = self.options.as_mut().and_then(|it| it.repair.as_mut()) {
+            repair.line = plan.cuts.iter().map(|cut| (cut.role, cut.to)).collect();
+        }
+    }
+
+    /// The origin and the cause of its rollback.
+    pub fn describe(&self) -> (Origin, String) {
+        let (origin, cause) = if self.is_fork {
+            (Origin::Fork, "the session is a fork")
+        } else if self.repair().is_some() {
+            (Origin::Repair, "a client asked for a repair")
+        } else {
+            (Origin::Rewind, "a client asked for a rewind")
+        };
+        let given = self.options.as_ref().map(|it| it.cause.as_str()).filter(|it| !it.is_empty());
+        (origin, given.unwrap_or(cause).to_owned())
+    }
+}
