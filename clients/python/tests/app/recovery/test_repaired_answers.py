@@ -423,7 +423,7 @@ def test_an_upgrade_reaches_the_fix_of_another_service(cluster):
         with serve("office", office(10), "fixed"):
             command = [*bad_release(name, "tax", start_of(handle)), "--confirm", "tax"]
             until(lambda: "version fixed is newer than version bad" in cluster.cli(*command, "--dry-run").stderr)
-            assert "(version fixed)" in cluster.cli(*command, "--upgrade").stdout
+            assert "on version fixed" in cluster.cli(*command, "--upgrade").stdout
             asks(handle, "end", 10)
             handle.terminate()
 
