@@ -1,4 +1,6 @@
-"""The workflows of an app. Each is an `App` of its own, which is deployed with its parent and shares its workers."""
+"""Declares an app's workflows, and defines `Protocol` for a protocol's text in a Python file. Each workflow is an `App` of its own, which
+is deployed with its parent and shares its workers.
+"""
 
 from __future__ import annotations
 

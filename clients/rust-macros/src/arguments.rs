@@ -1,4 +1,4 @@
-//! The syntax of the macro's arguments.
+//! Parses the arguments of the `protocol!` macro.
 
 use syn::ext::IdentExt;
 use syn::parse::{Parse, ParseStream};

@@ -1,4 +1,4 @@
-//! The attributes of an app's functions.
+//! Holds the code that the attribute macros `#[role]` and `#[step]` share: it reads a function's signature and reports errors.
 
 pub(crate) mod role;
 pub(crate) mod step;

@@ -1,4 +1,4 @@
-//! The Rust types of payloads.
+//! Maps the payload types of a protocol to Rust types.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The declaration of an app.
+//! Defines `App`, with which a program declares its workflows, roles and settings.
 
 mod manifest;
 mod sources;

@@ -1,4 +1,4 @@
-//! Sessions that a role starts.
+//! Defines `ChildCall`, with which a role starts a child session and waits for its result.
 
 use std::collections::BTreeMap;
 use std::fmt;

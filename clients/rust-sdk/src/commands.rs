@@ -1,4 +1,4 @@
-//! The commands of an app's executable. Unlike the rest of the crate, they own the process.
+//! Dispatches the commands of an app's executable, such as `run` and `serve`. Unlike the rest of the crate, they own the process.
 
 mod arguments;
 mod attached;

@@ -1,4 +1,4 @@
-//! The calls that a role makes.
+//! Defines `Context`, through which a role runs steps, exchanges messages, sleeps and reads the time.
 
 mod address;
 mod checkpoints;

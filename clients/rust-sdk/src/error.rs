@@ -1,4 +1,4 @@
-//! Errors and their stable codes.
+//! Defines the SDK's `Error`, its kinds and their stable codes.
 
 use std::any::Any;
 use std::error::Error as StdError;

@@ -1,4 +1,4 @@
-//! The frames of worker protocol 2, as `agent/wire/README.md` in Rekindle's repository defines them.
+//! Defines the frames (messages) between a worker and its agent: worker protocol 2, in `agent/wire/README.md` of Rekindle's repository.
 
 mod calls;
 mod codec;

@@ -1,4 +1,4 @@
-//! The labels that roles and steps read, and their limits.
+//! Lets roles and steps read their session's labels (key-value tags), and checks the number and size of labels.
 
 use std::collections::BTreeMap;
 

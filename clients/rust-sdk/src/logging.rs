@@ -1,4 +1,4 @@
-//! `tracing` without the events that a replay repeats, and the SDK's own messages.
+//! Filters out the `tracing` events that a replay would repeat, and logs the SDK's own messages.
 
 use std::fmt::Display;
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! Values as they travel: bytes with a content type.
+//! Defines `Payload`, a value as bytes with a content type, and the traits `Encode` and `Decode` that convert to and from it.
 
 pub(crate) mod canonical;
 pub(crate) mod fields;

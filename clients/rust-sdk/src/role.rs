@@ -1,4 +1,4 @@
-//! The code and settings of a role.
+//! Defines `RoleFn`, the trait of functions that can be roles, and `RoleSettings`, such as a role's processes and standbys.
 
 use std::time::Duration;
 

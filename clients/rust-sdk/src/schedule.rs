@@ -1,4 +1,4 @@
-//! Sessions that the cluster starts by the clock.
+//! Defines `Schedule`, with which an app declares sessions that the cluster starts by the clock.
 
 use std::collections::HashMap;
 use std::time::Duration;

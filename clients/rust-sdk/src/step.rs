@@ -1,4 +1,4 @@
-//! The options of a step.
+//! Defines `Step`, one awaitable call of a step, with the methods that set its options, such as retries and timeouts.
 
 use std::any::type_name;
 use std::fmt;

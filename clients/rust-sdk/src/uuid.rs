@@ -1,4 +1,4 @@
-//! The text of a UUID.
+//! Formats random bits as the text of a UUID.
 
 /// Formats random bits as a UUID of version 4.
 pub(crate) fn uuid(bits: u128) -> String {

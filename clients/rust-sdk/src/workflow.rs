@@ -1,4 +1,4 @@
-//! Names of workflows that carry the types of their input and result.
+//! Defines `Workflow`, a workflow's name with the types of its input and result, and the typed calls that start one.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -1,4 +1,4 @@
-//! The worker's side of the worker API.
+//! Defines `Worker`, the worker's side of the JSON-lines API: it sends and receives messages, runs steps and saves checkpoints.
 
 use std::io::{self, BufRead, BufReader, Stdin, Stdout, Write};
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-/** The declaration of an app: its protocol, roles and schedules. */
+/** Defines `App`, with which a program declares its workflows, protocol, roles and schedules. */
 
 import { ErrorClasses, type ErrorList } from "./codecs/classes.js";
 import { JSON_TYPE } from "./codecs/envelope.js";

@@ -1,4 +1,4 @@
-/** Runs the `rekindle` binary, which provides the embedded cluster and that of tests. */
+/** Runs the `rekindle` binary, which provides the embedded cluster and the cluster for tests. */
 
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 

@@ -1,4 +1,4 @@
-/** The resource limits and secrets of a role's processes. */
+/** Declares and checks the options for the resource limits and secrets of a role's processes. */
 
 import { AppError } from "./errors.js";
 

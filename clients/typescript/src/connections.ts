@@ -1,4 +1,4 @@
-/** Declares the fields of a client that describe its connection. */
+/** Lets an app declare which fields of a class only describe its connection, such as a token, so that a step may change them. */
 
 /** By prototype. */
 const declared = new WeakMap<object, readonly string[]>();

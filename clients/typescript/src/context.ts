@@ -1,4 +1,4 @@
-/** The calls that a role makes. */
+/** Declares the types of `ctx`, through which a role runs steps, exchanges messages and starts child sessions. */
 
 import type { Given, Workflow } from "./app.js";
 import type { Duration } from "./durations.js";

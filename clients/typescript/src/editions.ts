@@ -1,4 +1,7 @@
-/** Reads the journals of editions 1 and 2, which releases up to 0.8.0 wrote. No other file of the SDK compares editions. */
+/**
+ * Defines the rules in which journals from releases up to 0.8.0 (editions 1 and 2) differ from current ones, so that they still replay. No
+ * other file of the SDK compares editions.
+ */
 
 import { AppError } from "./errors.js";
 

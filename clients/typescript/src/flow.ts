@@ -1,4 +1,4 @@
-/** Flow control: the keys, priorities and sizes of sessions, and the limits of steps. */
+/** Declares and checks the options of flow control: the keys, priorities and sizes of sessions, and the limits of steps. */
 
 import { milliseconds } from "./durations.js";
 import { AppError, UsageError } from "./errors.js";

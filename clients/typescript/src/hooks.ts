@@ -1,4 +1,4 @@
-/** Lets the user's tools observe steps and roles. */
+/** Declares the types of the hooks with which the user's tools, such as tracers, observe steps and roles. */
 
 /** The session, role and step on whose behalf code runs. */
 export interface Current {

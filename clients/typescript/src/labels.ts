@@ -1,4 +1,4 @@
-/** The labels that roles and steps read, and those that they give a session. */
+/** Checks the labels (key-value tags) that roles give a session, and provides those that roles and steps read. */
 
 import { UsageError } from "./errors.js";
 

@@ -1,4 +1,4 @@
-/** The description of an app for the cluster, and the files that it names. */
+/** Declares the manifest, which describes an app to the cluster, and finds and reads the protocol files that it names. */
 
 import { existsSync } from "node:fs";
 import { dirname, join, posix, resolve, sep } from "node:path";

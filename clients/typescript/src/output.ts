@@ -1,4 +1,4 @@
-/** The output file of a map. It is written as a draft, which replaces the previous output only when it is complete. */
+/** Writes the output file of `App.map` as a draft, which replaces the previous output only when it is complete. */
 
 import { constants } from "node:fs";
 import { chmod, open, realpath, rename, rm, stat } from "node:fs/promises";

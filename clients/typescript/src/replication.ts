@@ -1,4 +1,4 @@
-/** A role's standbys, copies and planned restarts, and the functions that run before its code. */
+/** Declares the options for a role's standbys, voting copies and planned restarts, and the hooks that run before its code. */
 
 import { type Duration, milliseconds } from "./durations.js";
 import { AppError } from "./errors.js";

@@ -1,5 +1,5 @@
-//! `#[role]` converts a function's error. The traits of roles cannot accept any error: a closure that only returns `Ok(..)` would no
-//! longer compile, because nothing would name its error.
+//! Implements `#[role]`, which converts a function's error to the SDK's. The traits of roles cannot accept any error: a closure that only
+//! returns `Ok(..)` would no longer compile, because nothing would name its error.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};

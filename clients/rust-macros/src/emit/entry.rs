@@ -1,4 +1,4 @@
-//! The states in which a role's function can begin, and the checkpoints that lead there.
+//! Generates `Start` and `Entry`, the states in which a role's function can begin, and the checkpoints that lead there.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote};

@@ -1,4 +1,4 @@
-//! A role with the names that its generated code refers to.
+//! Defines `Role`, the code generator's view of one role: its state machine and the Rust names of its states and peers.
 
 use std::collections::BTreeMap;
 

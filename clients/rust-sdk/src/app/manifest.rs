@@ -1,4 +1,4 @@
-//! Describes an app to a cluster.
+//! Builds an app's manifest, which describes the app to a cluster.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

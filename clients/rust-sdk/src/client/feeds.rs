@@ -1,4 +1,5 @@
-//! The streaming calls. Each updates its request as it reads, so that a retry continues where the last attempt ended.
+//! Implements the client's streams of a session's outputs, streamed values and logs. Each call updates its request as it reads, so that a
+//! retry continues where the last attempt ended.
 
 use std::collections::HashMap;
 use std::sync::Arc;

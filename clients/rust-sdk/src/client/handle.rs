@@ -1,4 +1,4 @@
-//! The calls about one session.
+//! Defines `Handle`, with which a client reads and controls one session: its status, result, signals and outputs.
 
 use std::fmt;
 use std::io::{self, Write};

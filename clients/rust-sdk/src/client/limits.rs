@@ -1,4 +1,4 @@
-//! Overrides the values of an app's limits.
+//! Implements `Client::set_limit`, which overrides the rate and concurrency limits that an app declares.
 
 use super::routing::Attempts;
 use super::{Client, v1};

@@ -1,4 +1,4 @@
-//! What the cluster reports about sessions.
+//! Defines the types in which a client gets the cluster's reports about sessions, such as `SessionInfo` and `StepInfo`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-//! Rewinds and forks.
+//! Implements the client's calls that rewind a session to an earlier point or fork it, and defines their options.
 
 use super::v1;
 use crate::error::{Error, ErrorKind};

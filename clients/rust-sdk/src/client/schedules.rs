@@ -1,4 +1,4 @@
-//! The schedules that a client sets.
+//! Implements the client's calls that set, list, pause, trigger and delete schedules, which start sessions by the clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

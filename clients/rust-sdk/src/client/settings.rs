@@ -1,4 +1,4 @@
-//! Where the cluster is and how to authenticate.
+//! Defines `ClientBuilder`, which settles a client's endpoints, credentials and timeout.
 
 use std::fmt;
 use std::fs::{File, TryLockError};

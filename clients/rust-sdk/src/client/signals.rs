@@ -1,4 +1,4 @@
-//! Signals and requests for roles with code, and the values that those publish.
+//! Implements the client's calls that send signals and requests to a session's roles, and that query the values which they publish.
 
 use super::handle::request_id;
 use super::models::payload;

@@ -1,4 +1,4 @@
-//! Encrypted connections.
+//! Opens TLS connections to the cluster, for gRPC calls and for a worker's frames.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The command line of an app's executable.
+//! Parses the command line of an app's executable.
 
 use std::ffi::OsString;
 use std::num::NonZeroU32;

@@ -1,4 +1,5 @@
-//! The commands whose standard input is a socket of the `rekindle` process that has started them.
+//! Implements the commands that run a hosted worker or replay sessions. Their standard input is a socket of the `rekindle` process that has
+//! started them.
 
 use std::io;
 use std::os::fd::AsFd;

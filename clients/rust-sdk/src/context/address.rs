@@ -1,4 +1,4 @@
-//! The URL of a callback or an approval link.
+//! Builds the URL of a callback or an approval link.
 
 use std::fmt::Write;
 

@@ -1,4 +1,4 @@
-//! The calls that save a role's state, and get it back.
+//! Implements `Context::checkpoint` and `Context::restored`, which save a role's state and get it back after a restart.
 
 use std::future::poll_fn;
 use std::panic::Location;

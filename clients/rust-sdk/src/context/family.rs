@@ -1,4 +1,4 @@
-//! Calls that involve all members of a family.
+//! Implements the calls to all members of a family (a role with several members), such as `gather` and `dispatch`.
 
 use std::num::NonZeroUsize;
 use std::panic::Location;

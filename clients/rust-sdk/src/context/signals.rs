@@ -1,4 +1,4 @@
-//! The calls with which a role and clients talk to each other outside the protocol.
+//! Implements the calls of `Context` with which a role and clients talk outside the protocol: signals, requests, callbacks and labels.
 
 use std::fmt;
 use std::marker::PhantomData;

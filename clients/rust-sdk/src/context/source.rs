@@ -1,4 +1,4 @@
-//! The sources of the items that `Context::dispatch` sends to a pool's members.
+//! Encodes the items that `Context::dispatch` sends to a pool's members, and skips those that were sent before a checkpoint.
 
 use std::iter::Fuse;
 

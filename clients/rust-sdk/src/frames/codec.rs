@@ -1,4 +1,4 @@
-//! The bytes of a frame.
+//! Reads and writes the bytes of the frames that a worker exchanges with its agent.
 
 use std::io;
 

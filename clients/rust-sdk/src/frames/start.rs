@@ -1,4 +1,4 @@
-//! The `start` frame.
+//! Defines the `start` frame, with which the agent starts an instance of a role: its session, its settings and what it must replay.
 
 use std::collections::{BTreeMap, BTreeSet};
 

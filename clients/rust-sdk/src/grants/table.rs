@@ -1,4 +1,4 @@
-//! The attempts that a worker has begun, over all its connections, until the cluster has recorded them.
+//! Tracks the step attempts that a worker has begun, over all its connections, until the cluster has recorded them.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! The tasks and grants of an instance's attempts.
+//! Starts a task for each step attempt of a role instance, and keeps the agent's permissions (*grants*) for those attempts.
 
 use std::sync::Arc;
 

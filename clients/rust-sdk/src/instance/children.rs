@@ -1,4 +1,4 @@
-//! The requests for the starts and ends of child sessions.
+//! Tracks a role's pending requests for the starts and ends of child sessions, and delivers the agent's answers.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The functions that undo steps.
+//! Keeps a role's compensations, the functions that undo its steps, and records their names and inputs with the steps' outcomes.
 
 use std::any::TypeId;
 use std::sync::Arc;

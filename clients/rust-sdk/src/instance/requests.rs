@@ -1,4 +1,4 @@
-//! Numbers the requests of an instance.
+//! Numbers and sends a role instance's requests to the agent, and gives its calls the keys by which a replay finds their records.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Reads and writes the frames of one connection. Those of instances are dropped once its lease has ended.
+//! Reads and writes the frames of one connection to an agent. The frames of role instances are dropped once its lease has ended.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! Keeps a worker attached to one agent. Roles replay on a new connection, and only attempts continue.
+//! Keeps a worker attached to one agent, and reconnects. Roles replay on a new connection, and only step attempts continue.
 
 use std::future::pending;
 use std::io;

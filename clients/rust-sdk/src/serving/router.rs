@@ -1,4 +1,5 @@
-//! Handles the frames about places and reclaimed attempts, and passes the others to the connection's host. It runs on the user's runtime.
+//! Handles the agent's frames about step slots (`max_steps`) and about attempts from before a reconnection, and passes the others to the
+//! connection's `Host`. It runs on the user's runtime.
 
 use std::collections::HashMap;
 use std::sync::Arc;

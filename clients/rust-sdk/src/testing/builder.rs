@@ -1,4 +1,4 @@
-//! The options of a test.
+//! Defines `Test`, which configures and runs one test session: its input, mocks, signals and crashes.
 
 use std::fmt;
 use std::marker::PhantomData;

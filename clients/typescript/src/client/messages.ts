@@ -1,4 +1,4 @@
-/** Converts the messages of `apps.proto` that several calls share. */
+/** Converts between the SDK's types and those messages of `apps.proto` that several client calls share. */
 
 import { JSON_TYPE, checkSize } from "../codecs/envelope.js";
 import { decode, encode } from "../codecs/plain.js";

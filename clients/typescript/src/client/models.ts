@@ -1,4 +1,4 @@
-/** What the cluster reports about sessions. */
+/** Declares the types in which a client gets the cluster's reports about sessions, such as `SessionInfo` and `StepInfo`. */
 
 /** "waiting" means that the session waits for a timer or signal, and occupies no worker. */
 export type Status =

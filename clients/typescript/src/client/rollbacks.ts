@@ -1,4 +1,4 @@
-/** Rewinds, forks, and rollbacks as the cluster reports them. */
+/** Declares the options of a client's rewinds, repairs and forks, and the `Rollback` that the cluster reports for them. */
 
 export interface RewindOptions {
   /** The role that goes back; without `step`, to its checkpoint. Needed only if several roles have the step. */

@@ -1,4 +1,4 @@
-/** The schedules that a client sets. */
+/** Implements the client's calls that manage schedules, which start sessions by the clock. */
 
 import { randomBytes } from "node:crypto";
 

@@ -1,4 +1,4 @@
-/** Typed arrays, as numpy describes them. */
+/** Converts between JavaScript's typed arrays and `NdArray`, which describes an array by numpy's dtype and shape. */
 
 /** A numpy array that no typed array can stand for: one with several dimensions, or of another type. */
 export class NdArray {

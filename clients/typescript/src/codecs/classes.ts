@@ -1,4 +1,4 @@
-/** The error classes that come back from a record as themselves. */
+/** Keeps the registry of error classes by name, so that a recorded error is restored as an instance of its own class. */
 
 import { listedNames } from "../describe.js";
 import * as errors from "../errors.js";

@@ -1,4 +1,4 @@
-/** Compares values across processes. */
+/** Hashes a value so that equal values have the same digest in every process. */
 
 import { createHash } from "node:crypto";
 

@@ -1,4 +1,4 @@
-/** `rekindle worker APP_FILE`. */
+/** Implements `rekindle worker APP_FILE`, which serves an app as an attached worker until SIGTERM or SIGINT. */
 
 import { Socket } from "node:net";
 import { parseArgs } from "node:util";

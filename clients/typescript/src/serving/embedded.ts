@@ -1,4 +1,7 @@
-/** The cluster of a process that has no endpoints. The binary shares it between processes, and ends it after the last. */
+/**
+ * Joins the embedded cluster, which a process uses if it has no endpoints. The `rekindle` binary shares it between processes, and ends it
+ * after the last.
+ */
 
 import { createInterface } from "node:readline";
 

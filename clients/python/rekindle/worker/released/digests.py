@@ -1,4 +1,5 @@
-"""The digests of editions 1 and 2. Journals store them, so they must not change."""
+"""Digests a call's arguments for journals from releases up to 0.8.0 (editions 1 and 2). Those store the digests, so they must not change.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Recognises roles whose calls may depend on the order of a set, which differs between the user's own processes."""
+"""Recognises roles whose calls may depend on the order of a set, which differs between the user's own processes. Only journals from earlier
+releases use this check.
+"""
 
 from __future__ import annotations
 

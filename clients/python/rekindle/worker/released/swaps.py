@@ -1,4 +1,6 @@
-"""The fields by which an agent detects swapped steps in a journal without signatures."""
+"""Builds the fields of a `step` frame by which an agent detects that a replay has swapped two steps. Only journals from earlier releases
+need them, mainly those without signatures (digests of each call's arguments).
+"""
 
 from __future__ import annotations
 

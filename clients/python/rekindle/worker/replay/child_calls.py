@@ -1,4 +1,4 @@
-"""Tells the agent of the children whose callers have stopped waiting."""
+"""Tracks a role's running child sessions, and tells the agent of those whose callers have stopped waiting."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tells whether a role's code repeats what an earlier instance has done."""
+"""Tracks whether a role is still replaying, which means that its code repeats what an earlier instance has done."""
 
 from __future__ import annotations
 

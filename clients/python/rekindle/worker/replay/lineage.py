@@ -1,5 +1,4 @@
-"""The session id that a role sees in a fork: the original's while it replays the original's events, and then its own.
-"""
+"""Decides which session id a role sees in a fork: the original's while it replays the original's events, then its own."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the instances of one process share."""
+"""Defines `Resources`, which the role instances of one process share: the app's settings, hooks, threads and lease."""
 
 from __future__ import annotations
 

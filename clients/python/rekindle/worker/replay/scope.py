@@ -1,4 +1,4 @@
-"""Tells which role the running code belongs to."""
+"""Defines `current_run`, the context variable that tells which role the running code belongs to."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The function, the arguments and the options of one call of `ctx.step`."""
+"""Defines `Call`, which holds the function, the arguments and the options of one call of `ctx.step`."""
 
 from __future__ import annotations
 

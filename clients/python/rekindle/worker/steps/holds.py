@@ -1,4 +1,4 @@
-"""Pauses the session inside a step that may have acted, if its caller could simply call again, as a model does.
+"""Pauses the session inside a step that may have acted, if its caller could simply call again, as an LLM does with a tool.
 
 The outcome has no error to raise. Each replay makes another attempt, which finds the step in doubt, and so pauses again
 unless a release has declared the step idempotent or given it a lookup, or an operator has supplied its result.

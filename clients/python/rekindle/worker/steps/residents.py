@@ -1,4 +1,6 @@
-"""Resolves the references that `packing` stores. They name `find` by this module's path, so it cannot move."""
+"""Finds this process's object, such as a global, for a reference in a call that `packing` has stored. The references name `find` by this
+module's path, so it cannot move.
+"""
 
 from __future__ import annotations
 

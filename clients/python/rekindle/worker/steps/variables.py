@@ -1,4 +1,4 @@
-"""The values that a compensation gets besides its step's result, by the names that they have in the app's code."""
+"""Finds the arguments and captured variables that a compensation gets besides its step's result, by their names in the app."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Step attempts that have been recorded as failed, but whose code still runs and may yet take effect."""
+"""Tracks the step attempts that have been recorded as failed, but whose code still runs and may yet take effect."""
 
 from __future__ import annotations
 

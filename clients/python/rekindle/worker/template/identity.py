@@ -1,4 +1,4 @@
-"""Gives a forked worker the arguments and variables of a cold one, in Python and as `ps` and `/proc` show them.
+"""Gives a forked worker the command line and environment of a newly started one, in Python and as `ps` and `/proc` show them.
 
 The kernel shows the memory in which the template received them. A worker overwrites two places there, as
 `setproctitle` does: the word `zygote`, and a variable that the agent has padded for this purpose.

@@ -1,4 +1,4 @@
-"""An attached worker's permission to run steps for one connection."""
+"""Tracks the lease of one connection to an agent: an attached worker's time-limited permission to run steps."""
 
 from __future__ import annotations
 

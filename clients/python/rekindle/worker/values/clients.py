@@ -1,4 +1,4 @@
-"""The attributes that a client fills in as it is used, such as a token or a connection.
+"""Tracks the attributes that a client object, such as an API client, fills in as it is used: a token or a connection.
 
 Each process has its own values for them. A signature omits them, and a replay does not restore them.
 """

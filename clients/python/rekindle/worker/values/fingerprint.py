@@ -1,4 +1,4 @@
-"""A step's arguments in the form in which they are compared: between copies of a role, and across a rollback."""
+"""Describes a step's arguments as text, which is compared between copies of a role and across a rollback."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How a function and the code around it use its variables. Without its source, each answer is the cautious one."""
+"""Finds from source code how a compensation and the code around it use its variables. Without source, it answers cautiously."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-//! Answers `Context::patched`. A memo holds the place at which a patch was first true.
+//! Answers `Context::patched`. A memo (a small value stored for replays) holds the place at which a patch was first true.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::Location;

@@ -1,4 +1,4 @@
-//! Warns when another program's value has an unknown field, and lacks one that has a default.
+//! Warns of a probably renamed field: a value from another program has an unknown field, and lacks one that has a default.
 
 use std::any::type_name;
 use std::cell::RefCell;

@@ -1,4 +1,4 @@
-//! Describes a request by the digests of its values, field by field.
+//! Digests the arguments of a call field by field, so that the agent can match a replay's calls with its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 

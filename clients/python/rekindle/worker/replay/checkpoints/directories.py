@@ -1,4 +1,4 @@
-"""Checkpoints whose state is a directory."""
+"""Packs a directory into a zip archive as a checkpoint's state, and unpacks it for the restored role."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The sources of the items that `ctx.dispatch` sends to a pool's members."""
+"""Reads and encodes the items that `ctx.dispatch` sends to a pool, and skips those that were sent before a checkpoint."""
 
 from __future__ import annotations
 

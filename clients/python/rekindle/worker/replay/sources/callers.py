@@ -1,4 +1,4 @@
-"""Decides whether a call of a clock or a generator belongs to a role's own code."""
+"""Decides whether a call of a clock or a random generator comes from a role's own code, and so must repeat on replay."""
 
 from __future__ import annotations
 
