@@ -1,4 +1,4 @@
-//! Protocol buffers for gRPC, with little memory for each call.
+//! Implements a gRPC codec for protocol buffers that allocates only small buffers for each call.
 //!
 //! The library's own codec takes 8 KiB to read and 8 KiB to write, on both sides of every call. Most messages have a hundred bytes,
 //! and the buffers grow for the others.

@@ -1,4 +1,4 @@
-//! Conversions between wire and domain types.
+//! Groups the conversions between the generated gRPC messages and the state machine's types, such as commands, sessions and tokens.
 
 pub mod apps;
 pub mod children;

@@ -1,4 +1,5 @@
-//! The stream on which the leader uses an agent's blob store. Each message is one piece, followed by the pieces of its body.
+//! Defines the messages of the stream on which the leader uses an agent's blob store, and splits them into pieces and joins them again.
+//! Each message is one piece, followed by the pieces of its body.
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};

@@ -1,4 +1,4 @@
-//! The rules of the front end, each with a code that never changes its meaning.
+//! Defines the error codes of the protocol parser and checker: one for each rule, and a code never changes its meaning.
 
 /// The rule that a finding refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,4 +1,5 @@
-//! Compiles a checked protocol to the form that agents execute: an image for deployment files, a network for apps.
+//! Compiles a checked protocol to one state machine for each role: a `Network`, which agents execute for apps, or the simpler `Image`, for
+//! deployment files and the recovery analyses.
 
 mod machine;
 mod network;

@@ -1,4 +1,4 @@
-//! The front end's diagnostics: findings with a code, location, label and hint.
+//! Defines and renders the errors and warnings of the protocol parser and checker, each with a code, location, label and hint.
 //!
 //! Shape of a rendered finding:
 //!

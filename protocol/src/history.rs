@@ -1,4 +1,4 @@
-//! A role's history in a session: a path of its machine, from the earliest position that is still kept.
+//! Defines `History`, a role's sends and receives in a session: a path of its state machine, from the earliest position that is still kept.
 
 use serde::{Deserialize, Serialize};
 

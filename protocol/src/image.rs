@@ -1,4 +1,5 @@
-//! A compiled protocol, as stored by nodes and monitored by agents.
+//! Defines `Image`, a compiled protocol with one flat state machine for each role. The recovery analyses and the tools for deployment files
+//! use it; apps run its extension, `Network`.
 //!
 //! Invariants
 //! * `machines` is parallel to `roles`; a [`RoleId`] indexes both;

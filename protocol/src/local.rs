@@ -1,4 +1,4 @@
-//! A role's local machine, the intermediate form between the global protocol and the image.
+//! Defines a role's local state machine, the intermediate form between the global protocol and the compiled `Image`.
 //!
 //! Projection gives a non-deterministic machine, on which the checks run; determinised and minimised, it becomes the
 //! image's machine. A protocol that only the complete check accepts uses that check's machines instead.

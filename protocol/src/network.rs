@@ -1,4 +1,4 @@
-//! A protocol compiled for applications, at one size of each role family.
+//! Defines `Network`, a protocol compiled for applications: a state machine for each role, at one size of each role family.
 //!
 //! It extends an [`Image`] with runtime-taken branches, and with forks, which keep the machine of a role with N
 //! independent peers linear in N.

@@ -1,4 +1,4 @@
-//! Recovery: what a failure costs each role of a session, and why.
+//! Groups the algorithms that compute which roles of a session a failure rolls back, how far, and why.
 //!
 //! The definitions are those of `docs/internals/recovery.md`: cuts, availability of messages, recovery points, the
 //! recovery line as the greatest valid cut, and the recovery table that bounds it before anything runs.

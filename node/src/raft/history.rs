@@ -1,4 +1,4 @@
-//! The records of finished and of offloaded sessions on this node's disk.
+//! Implements the history store, which keeps the records of finished and of offloaded sessions on this node's disk.
 //!
 //! Writes are buffered and need no sync, because the log has them. A backup reads a snapshot of the database, so it
 //! holds exactly the sessions of its state.

@@ -1,4 +1,4 @@
-//! A command in the log, which a node decodes only once.
+//! Defines the payload of a Raft log entry: an encoded command, kept with its decoded form so that a node decodes it only once.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};

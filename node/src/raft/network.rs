@@ -1,4 +1,4 @@
-//! The client side of Raft's RPCs.
+//! Implements the client side of Raft's RPCs, which sends votes, log entries and snapshots to other nodes.
 //!
 //! Invariants
 //! * every call has a deadline, and a stream has one per awaited response, since openraft sets none for streams;

@@ -1,4 +1,4 @@
-//! The other nodes: their endpoints, which of them respond, and whether their messages are plausible.
+//! Groups the modules that track the other nodes: their endpoints, which of them respond, and whether their messages are plausible.
 
 pub(super) mod directory;
 pub(super) mod reachability;

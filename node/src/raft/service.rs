@@ -1,4 +1,4 @@
-//! The server side of Raft's RPCs.
+//! Implements the gRPC service that answers other nodes' Raft RPCs, such as votes, appends and snapshot transfers.
 
 use std::fmt::Display;
 use std::io;

@@ -1,4 +1,4 @@
-//! openraft's type parameters, fixed once.
+//! Declares the types with which openraft is instantiated for the cluster's single Raft group.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The source of entry timestamps.
+//! Provides the clocks from which the leader takes the timestamps of Raft log entries.
 //!
 //! Invariants
 //! * entry time, which drives budgets and request expiry, advances by the time elapsed on the leader's monotonic clock

@@ -1,4 +1,4 @@
-//! Thread priorities, which matter only when all cores are busy.
+//! Raises a thread's OS priority, or runs work on a low-priority thread. Priorities matter only when all cores are busy.
 //!
 //! A late leader is replaced, and an election costs all clients more than the work that delayed it. Raft therefore has
 //! the highest priority, and work whose cost grows with the request has the lowest.

@@ -1,4 +1,4 @@
-//! Marks a thread as simulated, and holds its seeded random number generator.
+//! Marks a thread as part of a deterministic test simulation, and holds its seeded random number generator.
 
 use std::cell::RefCell;
 

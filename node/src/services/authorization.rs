@@ -1,4 +1,4 @@
-//! Authentication and authorization.
+//! Authenticates the token of each client request, and checks that it has the permission that the request needs.
 //!
 //! Invariants
 //! * no request is served without the required permission; a test checks every RPC;

@@ -1,4 +1,5 @@
-//! `WatchSessions`: events of many sessions from the [journal](crate::state::journal), on any node.
+//! Serves `WatchSessions` on any node: streams the events of many sessions from the node's [buffer of recent
+//! events](crate::state::journal).
 //!
 //! Invariants
 //! * a slow watcher blocks nothing, and is told if it missed events;

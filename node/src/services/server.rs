@@ -1,4 +1,4 @@
-//! Two servers behind one listener: one for nodes, on Raft's threads, and one for clients.
+//! Runs a node's two gRPC servers behind one listener: one for other nodes, on Raft's threads, and one for clients.
 
 use std::sync::Arc;
 use std::time::Duration;

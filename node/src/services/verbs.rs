@@ -1,4 +1,5 @@
-//! Names the operation of a request that can make one of several changes, for the audit log and timelines.
+//! Tells which operation a multi-purpose client request asks for, such as a session's control request, and which permission it needs. The
+//! audit log and timelines show the operation's name.
 
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1::{self, AppAction, ScheduleAction};

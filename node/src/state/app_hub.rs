@@ -1,4 +1,4 @@
-//! Delivers the effects of application entries to agents' streams, watchers, and the leader's scheduler.
+//! Notifies agents' streams, watching clients and the leader's scheduler of the changes that applied log entries make to apps and sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Changes to the history that are applied and not on disk yet. The log has them, so they need no sync of their own.
+//! Buffers the changes to the history store that are applied but not on disk yet. The log has them, so they need no sync of their own.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,4 +1,4 @@
-//! The agents attached to this node, and the queues to them. Empty on a node that does not lead.
+//! Tracks the agents that are connected to this node, and queues the messages to each. A node that does not lead has none.
 //!
 //! Invariants
 //! * each agent has one stream: a new one replaces and closes the old one;

@@ -1,4 +1,4 @@
-//! The latest events of all sessions, in log order.
+//! Buffers the latest events of all sessions in memory, in log order, for clients that watch sessions. It is not a role's replay journal.
 //!
 //! The journal is not replicated, but is the same on all nodes as far back as it reaches, because each records the
 //! events of the entries that it applies. A node that starts from a snapshot has no earlier events.

@@ -1,4 +1,4 @@
-//! The leader and the progress of the log, as this node sees them.
+//! Defines the types that describe this node's view of Raft: the current leader, the members and the progress of the log.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Reports unreadable data on disk.
+//! Records the first failed read of the disk and signals it, so that the node exits.
 //!
 //! Invariant: a node exits after any failed read, whichever component made it. Otherwise it would reject its leader
 //! forever or, as leader, withhold entries that another leader could supply.

@@ -1,4 +1,4 @@
-//! Ownership of a data directory.
+//! Claims and opens a node's data directory, and checks that it belongs to this cluster and node.
 //!
 //! The `IDENTITY` file names the cluster and node, and is written last when a directory is first used. A directory with
 //! it must have an intact database; one without it holds nothing that was ever acknowledged.

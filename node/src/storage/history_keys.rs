@@ -1,4 +1,4 @@
-//! Where the keys of the history are on disk.
+//! Maps the keys of the history store, which holds finished and offloaded sessions, to database keys, and builds the writes for them.
 
 use bytes::Bytes;
 use rekindle_statemachine::apps::offloading::is_record_key;

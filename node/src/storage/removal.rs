@@ -1,4 +1,4 @@
-//! Waits for the removal of a file.
+//! Waits until a file is removed. A node uses this to notice that its data directory has been deleted.
 
 use std::io;
 use std::path::Path;

@@ -1,6 +1,6 @@
-//! The production disk: `RocksDB`.
+//! Implements the node's storage trait, `Disk`, on `RocksDB`, as used in production.
 //!
-//! By default, it silently drops synced records from its write-ahead log after a flipped bit. Here a torn tail from a
+//! By default, `RocksDB` silently drops synced records from its write-ahead log after a flipped bit. Here a torn tail from a
 //! crash is accepted, and any other corruption is refused. The [`Mark`] beside the database distinguishes a torn tail
 //! from a synced tail that is missing.
 

@@ -1,4 +1,4 @@
-//! Application sessions as the `Applications` service shows them.
+//! Converts the state machine's app sessions, with their statuses, events and payloads, to the messages of the `Applications` service.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::Action;

@@ -1,4 +1,4 @@
-//! An app's recovery table, with names in place of numbers.
+//! Converts an app's recovery table, which tells which roles a crash may roll back, to gRPC messages with names in place of numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The rollbacks of application sessions as the `Applications` service shows them.
+//! Converts the rollbacks and fork plans of app sessions, with their affected steps, to the messages of the `Applications` service.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::rollback::{AffectedStep, Arrow, Cut, Rollback};

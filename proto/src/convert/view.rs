@@ -1,4 +1,4 @@
-//! The state's agents and stored deployment sessions, as clients see them.
+//! Converts agents, and the deployment-file sessions that releases up to 0.8.0 stored, to the gRPC messages that clients see.
 
 use rekindle_statemachine::agents::Agent;
 use rekindle_statemachine::command::{Duty, Outcome};

@@ -1,4 +1,4 @@
-//! Compares the statements of a protocol with the network of an earlier one, whose source is not kept.
+//! Finds the statements that a protocol adds to or removes from an earlier one, of which only the compiled form (its network) is kept.
 //!
 //! Each statement is either played in the old network or counted as added, and a message or a branch of the old network may be counted as removed.
 //! The result has the fewest such differences that the search finds.

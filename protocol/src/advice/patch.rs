@@ -1,4 +1,4 @@
-//! Writes the patch under which a changed protocol still contains an earlier one.
+//! Suggests the `patch` blocks to put in a changed protocol, so that it equals an earlier one while the patch is off.
 
 use std::collections::{BTreeMap, BTreeSet};
 

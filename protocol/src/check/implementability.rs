@@ -1,5 +1,5 @@
-//! The complete check of implementability, for protocols that are rejected while branches with a common prefix stay
-//! separate, or that are too large to be explored.
+//! Decides exactly whether a protocol is implementable: whether one state machine for each role can follow it. This check is for protocols
+//! that are rejected while branches with a common prefix stay separate, or that are too large to be explored.
 //!
 //! Source: Li, Stutz, Wies, Zufferey, *Complete Multiparty Session Type Projection with Automata* (CAV 2023). Each
 //! role's machine is made by the subset construction: each state is the set of protocol states that the role considers

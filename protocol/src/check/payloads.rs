@@ -1,4 +1,4 @@
-//! Check 7: at one state the same peer and label carry the same payload.
+//! Check 7: in any one state of a role, messages with the same peer and label must have the same payload type.
 
 use std::collections::{BTreeMap, BTreeSet};
 

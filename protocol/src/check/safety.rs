@@ -1,4 +1,5 @@
-//! Checks 8 and 9, safety and progress, under fair choices.
+//! Checks 8 and 9, safety and progress: explores a protocol's runs for deadlocks, unreceived messages and starving roles, under fair
+//! choices.
 //!
 //! Roles that never communicate, even indirectly, are explored separately. Components cannot affect each other, except
 //! that the whole protocol ends only when each of them does.

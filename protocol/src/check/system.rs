@@ -1,4 +1,4 @@
-//! The machines of some roles running together over channels of capacity one.
+//! Models the state machines of some roles running together over channels of capacity one, for the checks that search for deadlocks.
 //!
 //! A configuration is a row of numbers: the state of each member, then the content of each channel (0 if empty), then,
 //! for protocols with explicit connections, each member's view of its connections.

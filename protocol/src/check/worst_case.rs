@@ -1,4 +1,4 @@
-//! Check 9 in the worst case: a sender's choice inside a loop always takes the same branch.
+//! Check 9, progress, in the worst case: finds the roles that starve if a sender's choice inside a loop always takes the same branch.
 //!
 //! If no loop can repeat without a role that still has something to do, every role makes progress whatever is chosen,
 //! and there is nothing to check. Otherwise each machine is rewritten to remember and repeat its choices, and the

@@ -1,4 +1,4 @@
-//! One role's machine in a network, with each fork as a single move.
+//! Projects a protocol to one role's state machine in a `Network`. Each fork into parallel lanes becomes a single move.
 //!
 //! The projection erases the interactions in which the role takes no part, and is then determinised and minimised.
 //! Facts about a state that must survive both steps are encoded as moves to a sink state: see [`Symbol`].

@@ -1,4 +1,5 @@
-//! A session's earliest position: its states and undelivered messages at the first consistent cut that includes every checkpoint.
+//! Computes a session's earliest position, for the check that it can move to a new protocol: its roles' states and undelivered messages at
+//! the first consistent cut that includes every checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 

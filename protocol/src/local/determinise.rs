@@ -1,4 +1,4 @@
-//! Determinisation by the subset construction.
+//! Makes a role's state machine deterministic, by the subset construction.
 
 use std::collections::{HashMap, HashSet};
 

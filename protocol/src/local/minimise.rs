@@ -1,4 +1,4 @@
-//! Minimisation up to strong bisimulation, for deterministic and non-deterministic machines.
+//! Minimises a role's state machine, deterministic or not, by merging the states that behave alike (strong bisimulation).
 //!
 //! Partition refinement: states start in one class and are split by what they can do. When a class splits, its largest
 //! part keeps the class number, so a state changes class at most log n times and the whole takes O(m log n) steps

@@ -1,4 +1,4 @@
-//! The stored form of a [`Network`].
+//! Serializes and deserializes a compiled protocol, a [`Network`], for storage.
 //!
 //! Binary formats cannot gain a field, so the answers to the patches follow the name, as in `Review +legal -audit`. No protocol's name
 //! has a space, and a network without patches has the bytes that it always had.

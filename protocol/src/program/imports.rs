@@ -1,4 +1,4 @@
-//! Loading: the main source and everything it imports, each once.
+//! Loads and parses a protocol's main source and everything that it imports, each once.
 
 use std::collections::HashMap;
 

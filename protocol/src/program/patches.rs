@@ -1,4 +1,4 @@
-//! Patches: parameters of a protocol that select one of two blocks.
+//! Lists a protocol's patches, and the combinations of them to check. A patch is a parameter of a protocol that selects one of two blocks.
 //!
 //! The source does not say which release added a patch, so the checks cover the combinations. Every new session has all patches on, and
 //! the oldest has all off, so these two must be valid. Another combination may never occur, so its errors are only notes.

@@ -1,5 +1,5 @@
-//! Renders the machines of a network for display. Members that differ only in their indices are shown once, and so are
-//! lanes.
+//! Renders the roles' state machines of a compiled protocol (a `Network`) for display. Family members that differ only in their indices are
+//! shown once, and so are parallel lanes.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Decides which messages can be redelivered.
+//! Decides which messages can be delivered again after a rollback, which limits where a recovery line can lie.
 
 use crate::counts::Counts;
 use crate::recovery::channels::{Ledger, QueriedRole, role_id};

@@ -1,4 +1,4 @@
-//! The worklist fixpoint that moves roles back until the cut is valid.
+//! Computes the recovery line with a worklist: moves roles back until their positions form a valid cut, from which all can resume.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! The recovery line: the greatest valid cut of a run.
+//! Computes the recovery line: the latest positions at which all roles can resume after a failure, or the greatest valid cut of a run.
 //!
 //! A cut gives every role a position. It is valid when each role may resume at its position, nothing is received that
 //! was not sent, and every message sent but not received can be delivered again. The valid cuts are closed under

@@ -1,4 +1,4 @@
-//! Pages of history records, as backups hold them and as a leader at feature level 5 sends them.
+//! Reads and imports the history store's records in pages, as backups hold them and as a leader at feature level 5 sends them.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,4 +1,4 @@
-//! The current snapshot on disk: a description, and the bytes in chunks.
+//! Writes and reads the current Raft snapshot on disk, as a description and the bytes in chunks.
 //!
 //! Invariants
 //! * the description is written, synced, after all chunks of its generation, so a crash leaves the old snapshot or the

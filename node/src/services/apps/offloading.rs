@@ -1,4 +1,5 @@
-//! The leader's side of `--offload-after`: chooses the waiting sessions whose pasts move to disk, and reads those pasts for queries.
+//! Implements the leader's side of `--offload-after`: chooses the waiting sessions whose recorded events move from memory to disk, and
+//! reads those events for queries.
 //!
 //! Once the unfinished sessions take a quarter of their limit, the delay is at most a second. A session stays in memory
 //! if it has never run, or if a timer wakes it within the delay. The leader wakes sessions of 32 KiB or more only while

@@ -1,4 +1,5 @@
-//! The errors that clients get if the history cannot be read, or if the node has no capacity for another session.
+//! Builds the errors that clients get if the history store cannot be read, and rejects new sessions while the node has no capacity for
+//! them.
 
 use std::fmt::Display;
 

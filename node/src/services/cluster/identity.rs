@@ -1,4 +1,5 @@
-//! Identifies this node to peers that do not know yet whether they may participate.
+//! Implements the `Identity` gRPC service, which describes this node and its cluster to peers that do not know yet whether they may
+//! participate in Raft.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

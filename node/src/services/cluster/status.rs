@@ -1,4 +1,4 @@
-//! `GetStatus` and `GetAgent`.
+//! Builds the replies to `GetStatus` and `GetAgent`: the status of the cluster, and one agent with the roles that it runs.
 
 use rekindle_proto::convert::closed::{NodeRole, WireEnum};
 use rekindle_proto::convert::view;

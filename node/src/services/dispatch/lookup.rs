@@ -1,4 +1,5 @@
-//! Finds and lists sessions.
+//! Handles the `Cluster` service's requests to find or list sessions: app sessions, and deployment-file sessions that releases up to 0.8.0
+//! stored.
 
 use rekindle_proto::convert::{apps as convert, view};
 use rekindle_proto::status::RequestError;

@@ -1,4 +1,5 @@
-//! A role's knowledge of the protocol's state: the subset construction over the projection by erasure.
+//! Computes which states of the protocol a role considers possible at each point, by the subset construction over the protocol with the
+//! other roles' events erased.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

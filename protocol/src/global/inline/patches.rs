@@ -1,4 +1,4 @@
-//! Inlines patches.
+//! Expands the `patch` statements of a protocol during inlining, into the blocks that apply with each patch on or off.
 
 use super::{Frame, Inlined, Inliner};
 use crate::diagnostics::Span;

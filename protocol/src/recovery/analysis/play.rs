@@ -1,4 +1,4 @@
-//! Simulates a random failure-free run, one event at a time.
+//! Simulates a random failure-free run of a protocol, one event at a time, on which the analysis estimates the cost of crashes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Strict JSON deserializers for a run: real objects, unique keys, keywords and positions.
+//! Implements strict JSON deserializers for the input of `protocol plan`: real objects, unique keys, keywords and positions.
 //!
 //! The derived ones would accept an array for an object or an object for a keyword, and name internal types in errors.
 

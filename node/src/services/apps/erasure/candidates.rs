@@ -1,4 +1,4 @@
-//! Lists the sessions that have some labels, or that may be related to some ids.
+//! Lists the sessions that an erasure may include: those that have the given labels, or that may be related to the given ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Gives the trial of a delayed or queued session the input fields of its revision. Such a session has not decoded its
-//! input, so no record would show a renamed field.
+//! Adds the field names of a delayed or queued session's input type to the copy that a trial replays on new code. Such a session has not
+//! decoded its input, so no record would show a renamed field.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Describes an app's limits of steps, and translates a client's override of one.
+//! Lists the limits on an app's steps, such as rate limits, and turns a client's request to override one into a command.
 
 use rekindle_files::parse_duration;
 use rekindle_proto::status::RequestError;

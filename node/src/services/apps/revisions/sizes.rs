@@ -1,4 +1,4 @@
-//! Compiles a revision's protocol at the sizes that a start, a resize or an upgrade asks for, and with a session's patches.
+//! Compiles a revision's protocol with the role family sizes that a start, a resize or an upgrade asks for, and a session's patches.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Turns `session upgrade` into the command that its verdict calls for, or refuses it.
+//! Turns `session upgrade` into the command that moves a session to the latest revision, or refuses it if the session cannot move.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! Describes and delivers callbacks. No error reveals whether a session exists.
+//! Serves the RPCs that describe a session's callback and deliver an outside caller's answer to it. No error reveals whether a session
+//! exists.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Copies of sessions for trial replays outside the cluster: a snapshot, with what a restored session does not inherit.
+//! Exports and reads copies of sessions for trial replays outside the cluster. A copy is a session's snapshot, plus the details of its
+//! assignment that a restored session does not inherit.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

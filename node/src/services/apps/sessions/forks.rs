@@ -1,4 +1,4 @@
-//! Reads the sessions that a fork depends on, and plans it.
+//! Plans a fork, which is a new session that continues from an earlier point of another, and reads the related sessions that it depends on.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Pages of sessions that match a filter: the unfinished ones from the state, merged with the summaries in the history.
+//! Lists the sessions that match a filter, in pages: the unfinished ones from the state, merged with the summaries in the history.
 
 mod shortlist;
 

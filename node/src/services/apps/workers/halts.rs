@@ -1,5 +1,5 @@
-//! Marks a session as stranded if each of its roles has workers, but no trial can run: their versions have no protocol in common that it
-//! fits, or they are older than a patch in its checkpoint.
+//! Marks a session as stranded (unable to move to new code) if each of its roles has workers, but no trial replay can run: their versions
+//! have no protocol in common that it fits, or they are older than a patch in its checkpoint.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Orders and paces the trials of rollouts, which share their workers with running sessions.
+//! Orders and paces the trial replays that precede sessions' moves to a new version, since they share workers with running sessions.
 //!
 //! Each app has two lanes: one for the sessions that are ready to run, and one for the others. No lane waits for another.
 

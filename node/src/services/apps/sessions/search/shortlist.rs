@@ -1,4 +1,4 @@
-//! The unfinished sessions that a search has to examine, according to the state's indexes.
+//! Uses the state's indexes to narrow down the unfinished sessions that a search has to examine.
 
 use std::collections::BTreeSet;
 
