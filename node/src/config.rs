@@ -1,4 +1,4 @@
-//! The configuration of a node.
+//! Defines the settings with which a node starts, such as its id, peers, data directory and Raft timings.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

@@ -1,4 +1,4 @@
-//! Why a node does not start, or stops.
+//! Defines the errors with which a node fails to start, or stops.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-/** The calls with which a role and clients talk to each other outside the protocol. */
+/** Declares the calls with which a role and clients talk to each other outside the protocol, such as signals and callbacks. */
 
 import type { ParseOptions, WaitOptions } from "./context.js";
 import type { Duration } from "./durations.js";

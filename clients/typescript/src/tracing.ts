@@ -1,4 +1,7 @@
-/** W3C trace context. `@opentelemetry/api` is loaded only in a process that has registered a tracer provider. */
+/**
+ * Provides the active OpenTelemetry span's W3C trace context as headers. `@opentelemetry/api` is loaded only in a process that has
+ * registered a tracer provider.
+ */
 
 import { createRequire } from "node:module";
 import { join } from "node:path";

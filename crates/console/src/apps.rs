@@ -1,4 +1,4 @@
-//! Application support that the CLI and the HTTP API share.
+//! Groups the code for apps that the CLI and the HTTP API share: loading and packing app files, and showing apps and their sessions.
 //!
 //! * [`target`], [`describe`], [`python`], [`app_file`], [`bundle`]: from an app file to a revision.
 //! * [`payload`], [`views`], [`timeline`], [`tree`]: values and sessions as JSON.

@@ -1,4 +1,4 @@
-//! The lines of a watch of many sessions.
+//! Formats each event that a watch of many sessions reports as one line of text or JSON.
 
 use rekindle_proto::v1::{self, AppEventKind};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! The deployment file: names a protocol, and the program that plays each of its roles.
+//! Defines and parses the deployment file, which names a protocol and the program that plays each of its roles.
 //!
 //! Every key is listed in `docs/reference/deployment.md`; a test compares the two.
 

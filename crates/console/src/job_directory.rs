@@ -1,4 +1,4 @@
-//! The directory in which a job's workers run.
+//! Finds the directory in which the workers of a deployment file run: the one that holds the file.
 //!
 //! Symbolic links to directories stay in the path, so that each worker start resolves them again: a `current` release link or a mounted
 //! configuration directory changes while a session runs, and the old target is deleted.

@@ -1,4 +1,4 @@
-//! Reading protocol files for the front end, which itself does no I/O.
+//! Reads protocol files and their imports from disk, and passes them to the protocol compiler, which itself does no I/O.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

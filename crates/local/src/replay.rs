@@ -1,4 +1,5 @@
-//! Trial replays outside a cluster: the agent's core in this process, and the user's process as its only worker.
+//! Replays recorded sessions against the user's code, outside a cluster, to check that it can continue them (trial replays). The agent's
+//! core runs in this process, and the user's process is its only worker.
 //!
 //! The connection carries frames of worker protocol 2. The worker begins with [`Request`]s on instance 0, and the last frame is
 //! a `close` with the report or an error. Time is real, because only the worker knows when a role is blocked.

@@ -1,4 +1,4 @@
-//! The cluster secret of an embedded cluster.
+//! Reads the cluster secret of an embedded cluster from its file, and creates it on first use.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The cluster of a project directory, which runs for as long as any process uses it.
+//! Lets processes share the local cluster of a project directory, which runs for as long as any of them uses it.
 //!
 //! File locks do all the coordination, so the kernel notices a killed user or server.
 //!

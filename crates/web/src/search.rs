@@ -1,4 +1,4 @@
-//! The web UI's search for an exact id.
+//! Implements the endpoint with which the web UI looks up a session by its exact id.
 
 use axum::extract::Query;
 use rekindle_console::apps::views::Summary;

@@ -1,5 +1,5 @@
-//! Large values of application sessions, as `CLUSTER-apps/NAME`. They are outside the cluster's own directory, in which the janitor
-//! deletes everything that belongs to no session of a deployment file.
+//! Saves and loads the large values of app sessions in the blob store, as `CLUSTER-apps/NAME`. They are outside the cluster's own
+//! directory, in which the janitor deletes everything that belongs to no session of a deployment file.
 //!
 //! A restored cluster inherits references that name an earlier cluster. It keeps copies of those values in its own directory, under the
 //! same names, so each of the two clusters can delete its own.

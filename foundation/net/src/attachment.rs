@@ -1,4 +1,5 @@
-//! The first and the last frame on an attached worker's connection. Both agents and the nodes that relay to them handle these.
+//! Defines the first and the last frame (`attach` and `close`) on an attached worker's connection. Both agents and the nodes that relay to
+//! them handle these.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

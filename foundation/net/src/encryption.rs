@@ -1,4 +1,4 @@
-//! Encryption at rest.
+//! Provides encryption at rest: the root keys, the cipher, and encrypted files.
 //!
 //! Each store has a random data key, and keeps it wrapped by a root key. A process has one source of root keys, so no store can be opened
 //! without regard to it.

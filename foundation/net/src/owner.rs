@@ -1,4 +1,4 @@
-//! A server on loopback without a secret admits only the user who runs it.
+//! Checks which user a local connection belongs to, so that a server on loopback without a secret admits only the user who runs it.
 
 use std::io;
 use std::net::SocketAddr;

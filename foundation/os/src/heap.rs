@@ -1,4 +1,4 @@
-//! The allocator of the binary, and its free memory. C++ code such as `RocksDB` uses the system's allocator.
+//! Configures mimalloc, the binary's allocator, and releases its free memory. C++ code such as `RocksDB` uses the system's allocator.
 
 #[cfg(target_os = "linux")]
 pub use mimalloc::MiMalloc as Allocator;

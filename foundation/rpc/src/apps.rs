@@ -1,5 +1,5 @@
-//! The `Applications` service. Waits and streams have no deadline of their own: they resume on the next leader, and fail only if no
-//! leader is reachable for the client's timeout.
+//! Implements the client's calls to the `Applications` gRPC service, which deploys apps and runs their sessions. Waits and streams have no
+//! deadline of their own: they resume on the next leader, and fail only if no leader is reachable for the client's timeout.
 
 use std::time::Duration;
 

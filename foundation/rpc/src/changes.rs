@@ -1,4 +1,4 @@
-//! Calls that change agents and the roles of sessions.
+//! Implements the client's calls that change agents and the roles of sessions, such as cordoning an agent or restarting a role.
 
 use super::{Client, ClientError, fill};
 use rekindle_proto::v1;

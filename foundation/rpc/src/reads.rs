@@ -1,4 +1,4 @@
-//! Read-only calls.
+//! Implements the client's read-only calls, such as those for the cluster's status, an agent, metrics and a backup.
 
 use std::time::Duration;
 

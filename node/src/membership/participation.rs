@@ -1,4 +1,4 @@
-//! Whether this node may participate in a cluster, and in which.
+//! Stores the identity of the cluster to which this node belongs, and decides whether the node may take part in its Raft group.
 //!
 //! A node with an empty data directory neither votes nor counts towards a quorum: it may have lost its disk, and could
 //! then cause the loss of entries that it had acknowledged. It may participate once it has stored the cluster's

@@ -1,4 +1,4 @@
-//! How a node reaches another one.
+//! Declares the trait through which a node opens gRPC channels to other nodes.
 
 use rekindle_net::transport::Transport;
 use tonic::transport::{Channel, Endpoint};

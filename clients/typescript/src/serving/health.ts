@@ -1,4 +1,4 @@
-/** The HTTP probes of `rekindle worker --health`. */
+/** Answers the HTTP liveness and readiness probes of `rekindle worker --health`. */
 
 import { once } from "node:events";
 import { createServer } from "node:http";

@@ -1,4 +1,4 @@
-/** The time until which a connection's steps may start. The main thread and the thread of the sockets share it. */
+/** Tracks an attached worker's lease: the time until which a connection's steps may start. The main and the socket thread share it. */
 
 import { steadyNs } from "../real-time.js";
 

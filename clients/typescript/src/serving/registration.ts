@@ -1,4 +1,4 @@
-/** Describes an app for a cluster that gets none of its code. */
+/** Builds the request with which an attached worker registers its app. It describes the app, since the cluster gets none of its code. */
 
 import type { App } from "../app.js";
 import type { RequestOf } from "../client/schema.js";

@@ -1,4 +1,7 @@
-/** `App.serve` and `App.run`. They are added here, because the worker and the client depend on `App`. */
+/**
+ * Implements `App.serve` and `App.run`, which run an app's roles in the caller's process. They are added to `App` here, because the worker
+ * and the client depend on `App`.
+ */
 
 import { randomInt } from "node:crypto";
 

@@ -1,4 +1,4 @@
-/** Registers an app, and keeps one connection to each agent that hosts it. */
+/** Runs this process as an attached worker: registers an app, and keeps one connection to each agent that hosts it. */
 
 import { url as debuggerUrl } from "node:inspector";
 import { hostname } from "node:os";

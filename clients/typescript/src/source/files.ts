@@ -1,4 +1,4 @@
-/** The app's files, as they were when this process first read them. */
+/** Reads and caches the app's source files, as they were when this process first read them, and computes their digests. */
 
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";

@@ -1,4 +1,4 @@
-/** Reads JavaScript text, so that comments, layout and the names that a minifier assigns make no difference. */
+/** Splits JavaScript source into tokens and digests, so that comparisons ignore comments, layout and the names that a minifier assigns. */
 
 import { createHash } from "node:crypto";
 

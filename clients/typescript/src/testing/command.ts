@@ -1,4 +1,4 @@
-/** `rekindle test APP_FILE`. */
+/** Implements `rekindle test APP_FILE` for TypeScript apps: turns the command's flags into a crash test, and runs it. */
 
 import { readFileSync } from "node:fs";
 

@@ -1,4 +1,4 @@
-/** The faults that a test finds. */
+/** Defines the errors for the faults that a test finds, such as a protocol violation, nondeterminism or a deadlock. */
 
 import { AppError, RekindleError, SessionCancelled, SessionFailed, SessionPaused, SessionTimedOut, UsageError } from "../errors.js";
 import type { Fault } from "./cluster.js";

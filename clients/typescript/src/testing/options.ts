@@ -1,4 +1,4 @@
-/** What a test passes, and what it gets back. */
+/** Declares the options of a test, such as its mocks and scripted signals, and the outcome and report that it gets back. */
 
 import type { App } from "../app.js";
 import type { Message } from "../context.js";

@@ -1,4 +1,4 @@
-/** What all runs of a test share. */
+/** Holds the apps and options that all runs of a test share, and sends them to the `rekindle` binary to start the crash search. */
 
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";

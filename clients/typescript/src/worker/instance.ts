@@ -1,4 +1,4 @@
-/** One incarnation of one role of one session: its parts, the frames that it receives, and how it ends. */
+/** Runs one incarnation of one role of one session: holds its parts, handles the agent's frames for it, and reports how it ends. */
 
 import type { App } from "../app.js";
 import { NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";

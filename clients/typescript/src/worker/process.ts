@@ -1,4 +1,4 @@
-/** The life of a worker process. */
+/** Runs a worker process that an agent has started: hosts the app's roles until the agent closes the socket. */
 
 import { Socket } from "node:net";
 import { format } from "node:util";

@@ -1,4 +1,4 @@
-//! The receipt of an erasure as JSON, which is also the format of its file.
+//! Defines the JSON receipt that lists what an erasure of sessions has removed. It is also the format of the receipt's file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,5 @@
-//! The findings of the Python package's lint. It runs in the process that describes the app, so the app is imported once.
+//! Requests and reads the findings of the Python package's lint, which compares the code of roles with their protocol. The lint runs in the
+//! process that describes the app, so the app is imported once.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! An app's recovery table as JSON and as text. The rows have the keys of a deployment file's table.
+//! Formats an app's recovery table, which says which roles a crash restarts, as JSON and as text. The rows have the keys of a deployment
+//! file's table.
 
 use rekindle_proto::convert::recovery_table::ANY_STATE;
 use rekindle_proto::v1;

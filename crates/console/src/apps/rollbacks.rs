@@ -1,4 +1,4 @@
-//! A rollback as JSON and as text.
+//! Formats a rollback as JSON and as text: which roles go back, how far and why, and what happens to their steps.
 
 use rekindle_proto::v1;
 use serde_json::{Value as Json, json};

@@ -1,4 +1,4 @@
-//! The file that `session snapshot` and `session export` write for an app session. Its `state` is opaque here.
+//! Writes and reads the file of `session snapshot` and `session export` for an app session. Its `state` is opaque here.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The descendants of a session, in the order of a tree.
+//! Fetches the descendants of a session (its child sessions, theirs, and so on), and arranges them as a tree for display.
 
 use std::collections::{BTreeMap, BTreeSet};
 

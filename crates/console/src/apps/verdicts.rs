@@ -1,4 +1,4 @@
-//! The results of trial replays as JSON and as text, wherever they ran.
+//! Formats the results of trial replays, which test new code against recorded sessions, as JSON and as text, wherever they ran.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Values of a deployment file that can be written in several ways.
+//! Parses the values of a deployment file that can be written in several ways, such as sizes, durations and checkpoint intervals.
 
 use std::num::NonZeroU64;
 use std::time::Duration;

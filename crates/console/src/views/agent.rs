@@ -1,4 +1,4 @@
-//! An agent, as listed.
+//! Defines the JSON form of one agent in a list of the cluster's agents.
 
 use rekindle_proto::convert::closed::{EnumError, WireEnum};
 use rekindle_proto::v1;

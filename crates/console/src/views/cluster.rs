@@ -1,4 +1,4 @@
-//! The status of the cluster and of each node.
+//! Fetches the status of the cluster and of each node, and defines its JSON form.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Feeds sessions to an engine that runs only trials, and collects its findings.
+//! Feeds recorded sessions to an agent engine that only replays them against new code (trials), and collects its findings.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;

@@ -1,4 +1,4 @@
-//! The branches among which a played role chooses at one position of its protocol.
+//! Lists the protocol branches among which a role can choose at one position, if the test plays that role in place of a service.
 
 use rekindle_protocol::network::{CRASH, Cursor, Participant, Trigger};
 

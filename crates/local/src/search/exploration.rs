@@ -1,4 +1,4 @@
-//! The queue of runs in which played roles choose differently. Without a search, it holds one run.
+//! Queues the runs of a test in which the roles that it plays choose other protocol branches. Without a search, there is one run.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! What an observer of the simulated cluster learns.
+//! Defines the notices that the simulated cluster gives its observer, such as that a role restarts or that the session has ended.
 
 use std::collections::BTreeMap;
 

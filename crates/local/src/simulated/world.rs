@@ -1,4 +1,4 @@
-//! One run of a test: a state machine that commits each command at once, and the engine of its only agent.
+//! Simulates the cluster for one run of a test: a state machine that commits each command at once, and the engine of its only agent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

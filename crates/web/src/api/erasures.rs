@@ -1,4 +1,4 @@
-//! Erasing sessions.
+//! Implements the HTTP endpoint that erases the stored data of sessions.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! Server-sent events. Each stream closes with an `end` or `error` event, so that a client can tell its end from a lost connection.
+//! Streams a session's outputs, logs and result as server-sent events. Each stream closes with an `end` or `error` event, so that a client
+//! can tell its end from a lost connection.
 
 use axum::http::HeaderMap;
 use axum::response::sse::{Event, KeepAlive, Sse};

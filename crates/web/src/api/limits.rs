@@ -1,4 +1,4 @@
-//! Setting and listing the overrides of an app's limits.
+//! Implements the HTTP endpoints that set and list the overrides of an app's limits.
 
 use axum::Json;
 use axum::http::StatusCode;

@@ -1,4 +1,4 @@
-//! Repairing, rewinding and forking sessions, and resolving their orphaned steps.
+//! Implements the HTTP endpoints that repair, rewind and fork sessions, and resolve their orphaned steps.
 
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};

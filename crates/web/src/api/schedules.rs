@@ -1,4 +1,4 @@
-//! Setting, reading and controlling schedules.
+//! Implements the HTTP endpoints that set, list, show, control and delete schedules.
 
 use std::collections::HashMap;
 

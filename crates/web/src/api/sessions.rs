@@ -1,4 +1,4 @@
-//! Starting, reading and controlling sessions.
+//! Implements the HTTP endpoints that start, list, show, signal, control and delete sessions, and return their results.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;

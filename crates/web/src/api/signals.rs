@@ -1,4 +1,4 @@
-//! Signals, requests and published values.
+//! Implements the HTTP endpoints that send a signal or a request to a session, and read the values that it has published.
 
 use std::time::Duration;
 

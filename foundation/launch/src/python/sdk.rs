@@ -1,4 +1,4 @@
-//! The packages that the `rekindle` package needs. No installer resolves them, because that package never comes from an index.
+//! Lists the Python packages that the `rekindle` package needs. No installer resolves them, because it never comes from an index.
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,4 @@
-//! How many files and connections this process may have open.
+//! Raises this process's limit on open files, and derives from it how many connections a server may accept.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 

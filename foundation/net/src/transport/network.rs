@@ -1,4 +1,4 @@
-//! A pluggable network, for the simulation and for clients without a certificate.
+//! Declares the trait through which the simulation, and clients without a certificate, supply their own way to open connections.
 
 use std::io;
 use std::sync::Arc;

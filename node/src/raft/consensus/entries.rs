@@ -1,4 +1,5 @@
-//! Turns commands into log entries, which carry the time and the answers from the history's index.
+//! Turns commands into Raft log entries. An entry also carries the time, and what the leader has looked up for its commands in the index of
+//! the session history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

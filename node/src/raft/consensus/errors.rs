@@ -1,4 +1,4 @@
-//! The ways in which a write or a read fails to reach a quorum.
+//! Defines the timeout for reaching a quorum, and the errors of a write or a read on a node that is not the leader or is stopping.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Membership changes, in openraft's terms.
+//! Carries out membership changes through openraft, such as adding a learner, promoting it to voter, or removing a node.
 //!
 //! Invariants
 //! * two disjoint quorums never exist: unless the old and new quorums all intersect, voters change through a joint

@@ -1,4 +1,4 @@
-/** Sessions that a role starts. */
+/** Implements the calls with which a role starts child sessions and waits for their results. */
 
 import type { App } from "../../app.js";
 import { checkSize } from "../../codecs/envelope.js";

@@ -1,4 +1,4 @@
-/** Implements `Context`, which documents the calls. */
+/** Implements `Context`, the `ctx` through which a role sends, receives and runs steps. That interface documents the methods. */
 
 import { createHash } from "node:crypto";
 

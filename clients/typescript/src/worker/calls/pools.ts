@@ -1,4 +1,4 @@
-/** Hands out items to whichever member of a family is free. */
+/** Implements `ctx.dispatch`, which hands out items to whichever member of a role family, such as `trainer[3]`, is free. */
 
 import { NO_VALUE, type Payload } from "../../codecs/envelope.js";
 import type { DispatchOptions } from "../../context.js";

@@ -1,4 +1,4 @@
-/** Implements `Signals`, which documents the calls. */
+/** Implements `Signals`, the methods of `ctx` for signals, requests and callbacks. That interface documents them. */
 
 import type { Payload } from "../../codecs/envelope.js";
 import { standIns } from "../../codecs/fingerprint.js";

@@ -1,4 +1,4 @@
-/** The sources of the items that `ctx.dispatch` sends to a pool's members. */
+/** Reads and encodes the items that `ctx.dispatch` sends to a pool's members, and notices if they differ after a checkpoint. */
 
 import { createHash } from "node:crypto";
 

@@ -1,4 +1,4 @@
-/** Describes requests, so that the agent can give each recorded outcome to the request that produced it. */
+/** Computes signatures of a role's requests, so that in a replay the agent gives each recorded outcome to the request that produced it. */
 
 import { Digests, isRecord } from "../../codecs/digests.js";
 import { shortDigest } from "../../source/text.js";

@@ -1,5 +1,5 @@
 /**
- * A role's values of `Math.random` and `randomUUID`.
+ * Generates a role's values of `Math.random` and `randomUUID`, so that a replay gets the same ones.
  *
  * They derive from the session's seed, the role's place among its steps and waits, and a count, and so need no record. A rollback or
  * a fork renews them together with those of `ctx.uuid`, whose values they leave as they are.

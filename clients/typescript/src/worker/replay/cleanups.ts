@@ -1,4 +1,4 @@
-/** The calls of `ctx.cleanup`, and the refusal of all other calls after a stop. */
+/** Runs the calls of `ctx.cleanup`, and refuses a role's other calls once its session is stopping. */
 
 import { summary } from "../../describe.js";
 import type { CancelledError } from "../../errors.js";

@@ -1,5 +1,5 @@
 /**
- * A role's wall clock and its steady clocks.
+ * Implements a role's wall clock and its monotonic clocks, so that a replay reads the same times as the first run.
  *
  * The first run gets the real time, and records it in a memo. A reading is identified by the role's logical time and a count. One
  * without a record is *predicted*: it is the later of the logical time and the previous reading.

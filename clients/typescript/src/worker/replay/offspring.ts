@@ -1,4 +1,4 @@
-/** The child sessions that a role has requested. */
+/** Tracks the child sessions that a role has requested, and matches the agent's answers about their starts and ends to them. */
 
 import type { Answer, Pending } from "../transport/answer.js";
 import type { ChildNews } from "../transport/frames.js";

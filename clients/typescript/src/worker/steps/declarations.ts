@@ -1,4 +1,4 @@
-/** The functions that `step` has wrapped. Every process finds those that the app declares while it loads. */
+/** Keeps a registry of the functions that `step` has wrapped. Every process finds in it those that the app declares while it loads. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 

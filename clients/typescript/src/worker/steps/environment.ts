@@ -1,4 +1,4 @@
-/** What differs between an agent's own worker, an attached worker and a test. */
+/** Declares the hooks and settings in which an agent's own worker, an attached worker and a test differ when they run a role. */
 
 import type { RunFrame, Write } from "../transport/frames.js";
 import type { Grant } from "../transport/grant.js";

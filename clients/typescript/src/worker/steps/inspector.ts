@@ -1,4 +1,7 @@
-/** Reads what only the inspector can see. A session with its own thread answers synchronously. */
+/**
+ * Reads what only Node's inspector can see: the variables of closures, private fields and the state of generators. An inspector session
+ * with its own thread answers synchronously.
+ */
 
 import { type Runtime, Session } from "node:inspector";
 import { dirname, sep } from "node:path";

@@ -1,4 +1,7 @@
-/** Frozen: the digests that the journals of release 0.4 and earlier hold. A rollback compares them too. */
+/**
+ * Computes the digests of a step's arguments and source code. They must not change, because the journals of release 0.4 and earlier hold
+ * them, and a rollback compares them too.
+ */
 
 import { createHash } from "node:crypto";
 

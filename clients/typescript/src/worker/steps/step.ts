@@ -1,4 +1,4 @@
-/** A call of `ctx.step`: its attempts, their outcomes, and the waits between them. */
+/** Drives one call of `ctx.step`: its attempts, their outcomes, and the waits between them. */
 
 import { AsyncResource } from "node:async_hooks";
 

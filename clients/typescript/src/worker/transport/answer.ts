@@ -1,4 +1,4 @@
-/** Promises that frames settle, and the point at which all their continuations have run. */
+/** Defines the promise of a call that waits for the agent's answer, and detects when all continuations of such promises have run. */
 
 /** The outcome of a call that waits for the agent. The first way to end it wins. */
 export class Answer<T> {

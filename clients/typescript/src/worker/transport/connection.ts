@@ -1,4 +1,4 @@
-/** Frames on the socket to the agent. */
+/** Reads and writes the frames, each a header and a body, that a worker and its agent exchange on their socket. */
 
 import type { Readable } from "node:stream";
 

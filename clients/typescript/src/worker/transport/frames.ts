@@ -1,4 +1,4 @@
-/** The headers of worker protocol 2. */
+/** Declares the types of the frame headers that a worker and its agent exchange (worker protocol 2). */
 
 import type { Payload } from "../../codecs/envelope.js";
 import type { Restart } from "../../replication.js";

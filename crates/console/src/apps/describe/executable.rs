@@ -1,4 +1,4 @@
-//! Apps that are programs: `FILE describe --out PATH` writes the manifest.
+//! Obtains the manifest of an app that is an executable, such as a Rust app, by running `FILE describe --out PATH`.
 
 use std::fs::File;
 use std::io::Read;

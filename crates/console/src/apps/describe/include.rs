@@ -1,4 +1,4 @@
-//! Roles that an app takes from other app files, which may be in other languages.
+//! Adds to an app's manifest the roles that it includes from other app files, which may be in other languages.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

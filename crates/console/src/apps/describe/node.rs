@@ -1,4 +1,5 @@
-//! Apps in TypeScript and JavaScript. The binary embeds the SDK's source, so these apps need no package registry.
+//! Compiles a TypeScript or JavaScript app, and obtains its manifest. The binary embeds the SDK's source, so these apps need no package
+//! registry.
 
 use std::fs;
 use std::path::Path;
