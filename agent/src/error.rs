@@ -1,4 +1,4 @@
-//! Why an agent does not start, or cannot continue.
+//! Defines the errors for which an agent does not start, or cannot continue.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The commands, by subject.
+//! Groups the implementations of the commands by subject, and holds the helpers that they share, such as creating a cluster client.
 
 pub(crate) mod apps;
 mod changes;

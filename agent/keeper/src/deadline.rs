@@ -1,4 +1,4 @@
-//! The lease deadline, written by the keeper and enforced by its guard.
+//! Shares the time at which the agent's lease expires between the keeper, which writes it, and its parent (the *guard*), which enforces it.
 //!
 //! It lives in shared memory, so that neither process ever waits for the other.
 

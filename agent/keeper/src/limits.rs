@@ -1,4 +1,4 @@
-//! Resource limits for a worker and its descendants.
+//! Applies resource limits to a worker and its descendants, which together are called a *unit*.
 //!
 //! Memory, CPU and the number of processes are limited for the whole unit by its cgroup. Without one, memory is limited
 //! per process, and the other limits are reported as unenforced.

@@ -1,4 +1,4 @@
-//! The messages between an agent and its keeper.
+//! Defines the messages between an agent and its keeper: orders, such as to start or kill a worker, and the events that the keeper reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Checks that the kernel provides what guard and keeper need.
+//! Checks that the kernel provides what the keeper and its parent process (the *guard*) need.
 
 use std::fmt::Display;
 use std::io;

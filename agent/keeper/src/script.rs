@@ -1,4 +1,4 @@
-//! The first line of a script: the interpreter that it names, and mistakes that keep the script from starting.
+//! Parses a script's `#!` line: finds the interpreter that it names, and mistakes that keep the script from starting.
 
 use std::fs::File;
 use std::io::Read;

@@ -1,4 +1,4 @@
-//! Kills the workers' cgroups if guard and keeper die together.
+//! Starts the *sentinel*, a process that kills the workers' cgroups if the keeper and its parent (the *guard*) die together.
 //!
 //! The kernel then kills each worker's process group automatically (see [`KillSwitch`](rekindle_os::KillSwitch)). The
 //! sentinel covers descendants that have left that group. It is a shell, so that killing every `rekindle` process

@@ -1,4 +1,5 @@
-//! A memory limit that the agent shares with its workers, and at which the kernel kills all of them together.
+//! Detects that the agent and its workers are near a shared memory limit at which the kernel would kill all of them together, and chooses
+//! one worker to kill instead.
 //!
 //! Kubernetes sets `memory.oom.group` on a container's cgroup and mounts it read-only, so workers cannot get cgroups of their own. The
 //! keeper therefore kills the largest worker shortly before the limit. One that allocates faster than the keeper polls still takes

@@ -1,4 +1,4 @@
-//! A worker's main process, from its start until it is reaped.
+//! Holds the keeper's handle to a worker's main process, through which it signals the process and finally reaps it.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};

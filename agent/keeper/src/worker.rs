@@ -1,4 +1,4 @@
-//! The thread for one process, which starts it and waits for its exit.
+//! Runs the keeper's thread for one worker process, which starts that process and waits for its exit.
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -1,4 +1,4 @@
-//! Workers that this agent runs for sessions whose home is another agent.
+//! Runs workers for sessions that are assigned to another agent (their *home*), when the leader has delegated roles to this one.
 //!
 //! Invariants
 //! * a worker starts only for a caller with the token of a delegation that the leader has sent to this agent;

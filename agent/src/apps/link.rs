@@ -1,4 +1,5 @@
-//! The streams to the leader: one for directives and reports, and one for large values. They follow the link that holds the lease.
+//! Maintains the agent's streams to the leader: one for directives and reports, and one for large values. They go to the same node as the
+//! link that holds the lease.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The workers on other agents, as the session's home agent sees them. Each has a connection of its own.
+//! Connects a session's own (*home*) agent to the workers that other agents run for it. Each worker has a connection of its own.
 
 use std::collections::HashMap;
 use std::time::Duration;

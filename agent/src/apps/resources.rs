@@ -1,4 +1,4 @@
-//! The agent's counted resources, and the GPUs among them.
+//! Allocates the agent's counted resources, including its GPUs, to worker processes.
 //!
 //! The leader assigns no more than was declared, but it counts a session as gone before the session's processes have exited. So a
 //! process holds its resources here from its start to its exit, and the next one waits for them.

@@ -1,5 +1,5 @@
-//! Bodies in memory that a worker shares with the agent. The agent does not copy such a body: the receiver maps the same file, or the
-//! kernel passes its pages to the receiver's socket.
+//! Passes frame bodies through memory that a worker shares with the agent. The agent does not copy such a body: the receiver maps the same
+//! file, or the kernel passes its pages to the receiver's socket.
 //!
 //! Invariant: a worker overwrites a buffer only after `release`, and is told to reuse it only if no socket can still hold its pages and
 //! every receiver has returned it.

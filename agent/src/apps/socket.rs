@@ -1,4 +1,4 @@
-//! Frames on a worker's socket, including those that pass a body in shared memory.
+//! Reads and writes the frames on a hosted worker's socket, including those that pass a body in shared memory.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, IoSliceMut};

@@ -1,4 +1,4 @@
-//! Translates between worker protocol 2 and the JSON lines of one process. It has no I/O.
+//! Translates between the agent's frames (worker protocol 2) and the JSON lines that one worker process reads and writes. It has no I/O.
 //!
 //! The translation is deterministic: the same lines and answers give the same requests. Only checkpoints depend on time.
 

@@ -1,4 +1,4 @@
-//! The cluster that an agent belongs to: the first one that granted it a lease.
+//! Stores the identity and the members of the cluster that an agent belongs to: the first one that granted it a lease.
 //!
 //! Another one may answer at the same endpoints, for example one that was restored from a snapshot. That cluster knows
 //! less than this agent, or nothing, and would make it discard its data. The agent therefore sends its cluster's

@@ -1,4 +1,4 @@
-//! Events of the link, reported to the program that embeds the agent.
+//! Defines the events that tell the program which embeds the agent that the leader or the agent's lease has changed.
 
 use std::sync::Arc;
 

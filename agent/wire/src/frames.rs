@@ -1,4 +1,4 @@
-//! Worker protocol 2, as `agent/wire/README.md` defines it.
+//! Encodes and decodes the frames between an agent and its workers: worker protocol 2, as `agent/wire/README.md` defines it.
 
 mod from_worker;
 mod start;

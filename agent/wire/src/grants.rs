@@ -1,4 +1,5 @@
-//! The keys with which an attempt outlives its connection, as `agent/wire/README.md` defines them.
+//! Defines the frame fields with which a step's attempt outlives its attached worker's connection, as `agent/wire/README.md` specifies
+//! them.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! The limits of an agent.
+//! Defines the limits on the size and rate of the worker output that an agent copies to its own log.
 
 /// Limits on the output of a worker process that the agent copies to its own log.
 #[derive(Clone, Debug, PartialEq, Eq)]

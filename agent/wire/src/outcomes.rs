@@ -1,4 +1,4 @@
-//! The facts that a worker reports about an attempt that has not simply succeeded. The agent draws the conclusions.
+//! Defines the facts that a worker reports about a step's attempt that has not simply succeeded. The agent draws the conclusions.
 
 use serde::{Deserialize, Serialize};
 

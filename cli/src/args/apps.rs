@@ -1,4 +1,4 @@
-//! `rekindle dev`, `deploy` and `app …`, and the parts of `session …` for apps.
+//! Declares the arguments of `rekindle dev`, `deploy`, `check` and `app …`, and of the parts of `session …` for apps.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

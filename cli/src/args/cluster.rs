@@ -1,4 +1,4 @@
-//! `rekindle cluster …`
+//! Declares the subcommands and flags of `rekindle cluster`, which manages a cluster's nodes, backups, tokens and keys.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `rekindle debug …`
+//! Declares the subcommands and flags of `rekindle debug`, which collects a cluster's diagnostics for a bug report.
 
 use std::path::PathBuf;
 

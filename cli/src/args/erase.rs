@@ -1,4 +1,4 @@
-//! `rekindle session erase`
+//! Declares the flags of `rekindle session erase`, which erases the data of sessions and writes a receipt.
 
 use std::path::PathBuf;
 use std::time::Duration;

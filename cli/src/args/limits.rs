@@ -1,4 +1,4 @@
-//! `--limit NAME=VALUE`: overrides of an agent's limits, by their names in the manual.
+//! Parses `--limit NAME=VALUE`, which overrides one of an agent's limits by its name in the manual.
 
 use clap::Args;
 use rekindle_agent::Limits;

@@ -1,4 +1,4 @@
-//! The value of `--log`.
+//! Validates the log filter that `--log` takes, and translates the level names of other logging libraries.
 
 use tracing_subscriber::EnvFilter;
 

@@ -1,4 +1,4 @@
-//! `rekindle node …`
+//! Declares the subcommands and flags of `rekindle node`, which runs a node or validates its configuration.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;

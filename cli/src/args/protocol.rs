@@ -1,4 +1,4 @@
-//! `rekindle protocol …`
+//! Declares the subcommands and flags of `rekindle protocol`, which checks, draws and analyses protocol files, and generates code.
 
 use std::path::PathBuf;
 

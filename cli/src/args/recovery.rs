@@ -1,4 +1,4 @@
-//! `rekindle recovery …`
+//! Declares the subcommands and flags of `rekindle recovery`, which lists, watches and explains the recoveries of sessions.
 
 use clap::Subcommand;
 

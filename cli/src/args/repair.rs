@@ -1,4 +1,4 @@
-//! `rekindle session repair` and `rekindle session resolve`, and the options of `resume` that belong to a repair.
+//! Declares the flags of `rekindle session repair` and `session resolve`, and those of `session resume` that belong to a repair.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

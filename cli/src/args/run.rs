@@ -1,4 +1,4 @@
-//! `rekindle run`
+//! Declares the flags of `rekindle run`, which runs one session on an embedded cluster.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

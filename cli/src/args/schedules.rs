@@ -1,4 +1,4 @@
-//! `rekindle schedule …`
+//! Declares the subcommands and flags of `rekindle schedule`, which manages the schedules that start sessions.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `rekindle session …`
+//! Declares the subcommands and flags of `rekindle session`, which starts, inspects and controls sessions.
 
 use std::path::PathBuf;
 use std::time::Duration;

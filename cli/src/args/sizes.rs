@@ -1,4 +1,4 @@
-//! `--size`, wherever a protocol with role families is read.
+//! Declares and parses `--size`, which sets the size of a role family in every command that reads a protocol.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `rekindle demo` and `rekindle init`
+//! Declares the flags of `rekindle demo`, which shows a recovery, and of `rekindle init`, which creates a project.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `rekindle tls …`
+//! Declares the subcommands and flags of `rekindle tls`, which creates and renews a cluster's certificates.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! The commands for apps and their sessions.
+//! Implements the `rekindle app` subcommands, and groups the other commands for apps and their sessions, such as `deploy` and `run`.
 
 mod check;
 pub(crate) mod demo;

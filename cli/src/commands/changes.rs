@@ -1,4 +1,4 @@
-//! `session watch --all` and `recovery watch`: the events of many sessions, in Raft log order.
+//! Implements `session watch --all` and `recovery watch`, which print the events of many sessions in Raft log order.
 
 use std::process::ExitCode;
 

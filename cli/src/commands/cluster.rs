@@ -1,4 +1,4 @@
-//! `rekindle cluster …`
+//! Dispatches the subcommands of `rekindle cluster`, and implements `cluster status` and `cluster secret`.
 
 pub(crate) mod agent;
 mod checkpoints;

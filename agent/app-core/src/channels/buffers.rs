@@ -1,4 +1,4 @@
-//! The messages between a session's roles, retained from each receiver's checkpoint on.
+//! Buffers the messages between a session's roles, and retains them from each receiver's checkpoint on, so that it can replay.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Empties a pool, so that a pending resize or upgrade finds every lane at the head of its loop.
+//! Lets a pool (a family of roles that share items of work) finish the items in flight, so that a pending resize or upgrade finds every
+//! lane (the exchange with one member) at the head of its loop.
 //!
 //! A role that takes the members' messages as they arrive gets none until each busy member has replied. It then has no item in flight at
 //! its next checkpoint. The messages could have arrived with this timing anyway, so the role needs no special code.

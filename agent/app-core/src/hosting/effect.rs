@@ -1,4 +1,4 @@
-//! The actions that an engine requests from its owner.
+//! Defines the actions that the `Engine`, which has no I/O, asks the agent to perform, such as starting a worker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

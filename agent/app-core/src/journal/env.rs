@@ -1,4 +1,5 @@
-//! A session's parameters, its clock, and the leader's standing instructions. The layers below `session` only read them.
+//! Defines `Env`: a session's parameters, its clock, and the leader's standing instructions, such as a request to stop. The layers below
+//! `session` only read them.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The frames for one instance, in order. Each waits until the records that it depends on are durable.
+//! Queues the frames that the agent sends to one role instance, in order. Each waits until the records that it depends on are durable.
 
 use std::collections::VecDeque;
 

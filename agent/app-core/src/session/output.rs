@@ -1,4 +1,4 @@
-//! The actions that a session requests from the engine.
+//! Defines the actions that a session requests from the engine that hosts it, such as creating or aborting a role's instance.
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;

@@ -1,5 +1,5 @@
-//! Holds all roles of a session at checkpoints in the same loop iteration, where it can change its sizes or its
-//! revision.
+//! Holds all roles of a session at checkpoints in the same loop iteration, where the session can change the sizes of its role families or
+//! move to another revision of the app.
 //!
 //! While a change is pending, every role is asked for a checkpoint and is held when it saves one at the head of a loop. A role that is
 //! held in an earlier round than its peers continues to its next checkpoint. So the roles meet in one round, with no message in transit.

@@ -1,4 +1,5 @@
-//! Delivers a session's cancellation or failure (its *stop*) to the calls that a role awaits, in edition 3.
+//! Delivers a session's cancellation or failure (its *stop*) to the calls that a role awaits. This applies to roles whose journal format
+//! (*edition*) is 3.
 //!
 //! The stop is an event among the role's answers, and ends no request. The SDK abandons the calls that it affects. Once the role has
 //! returned from its cleanup, `cancel` starts its compensations.

@@ -1,4 +1,4 @@
-//! What the supervisor knows about a role whose service has no workers.
+//! Defines the supervisor's state for a role that cannot start because its service has no workers, such as whether it has work waiting.
 
 use rekindle_statemachine::apps::absence::{Need, RestKind};
 

@@ -1,4 +1,4 @@
-//! Holds a role while a role that it `relies_on` is down.
+//! Keeps a role from starting an instance or a step while a role that it `relies_on` is down.
 //!
 //! The dependent role starts no instance and no step during the outage. An instance that was running then may fail as a result, so its
 //! failure is not charged to the restart budget, and failures of its idempotent steps are not recorded.

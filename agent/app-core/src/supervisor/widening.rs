@@ -1,4 +1,5 @@
-//! The recursive restart: takes the failed role's row of the recovery table, or all roles, back to the stable line.
+//! Widens a recovery beyond the recovery line (the *recursive restart*): takes the roles that the protocol's recovery table lists for the
+//! failed role, or all roles, back to the stable line.
 //!
 //! No recovery passes that line, so it withdraws no released output, and cuts off only steps that the ledger has recorded. A role whose work
 //! is all stable keeps its journal, and replays it in a new instance.

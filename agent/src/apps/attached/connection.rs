@@ -1,4 +1,4 @@
-//! One connection of an attached worker, from its admission to the end of its lease.
+//! Serves one connection of an attached worker, from its admission to the end of its lease.
 //!
 //! Invariant: the lease ends here no earlier than on the worker, which counts from when it sent its request.
 

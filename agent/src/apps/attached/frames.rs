@@ -1,4 +1,4 @@
-//! Reads and writes the frames between `attach` and `close`.
+//! Reads and writes the frames on an attached worker's connection, between the opening `attach` frame and the final `close`.
 
 use std::io;
 use std::time::Duration;

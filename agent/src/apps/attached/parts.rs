@@ -1,4 +1,5 @@
-//! Keeps large frames from delaying renewals, and from exhausting the agent's memory.
+//! Transfers an attached worker's large frames in parts, so that they neither delay the renewals of its lease nor exhaust the agent's
+//! memory.
 //!
 //! A step outcome, output or result above 4 MiB is in transit until the blob store has it. No value counts against a
 //! limit for more than 30 s. Messages and checkpoints count only until they have arrived, and then against their

@@ -1,4 +1,4 @@
-//! Connects a delegated worker to the stream of its session's home agent, and to that of the next one.
+//! Relays frames between a worker that this agent runs for another agent's session and that (*home*) agent, or the one that replaces it.
 //!
 //! Invariant: a frame is in the handover, or it goes to the new home agent afterwards; never both.
 

@@ -1,5 +1,5 @@
-//! The steps of a JSON-lines worker. A worker looks a step up by its key, while the journal records it at a position among the role's
-//! events.
+//! Maps the steps of a JSON-lines worker to journal records. A worker looks a step up by its key, while the journal records it at a
+//! position among the role's events.
 //!
 //! Replay skips the body of a finished step, so nothing that the journal records may happen inside one. An idempotent step inside
 //! another is therefore recorded as part of the outer one's outcome. If the worker does anything else before a step has a result, the

@@ -1,4 +1,4 @@
-//! The parts of a `start` frame.
+//! Defines the parts of the `start` frame, with which an agent tells a worker to run an instance of a role.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! `rekindle worker --check`, and the report that it shares with `deploy --check`.
+//! Implements `rekindle worker --check`, which replays an app's unfinished sessions against the worker's code, and the report that it
+//! shares with `deploy --check`.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;

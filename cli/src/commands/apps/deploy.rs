@@ -1,4 +1,4 @@
-//! `rekindle deploy`
+//! Implements `rekindle deploy`, which uploads an app to the cluster or, with `--check`, replays unfinished sessions against its code.
 
 use std::process::ExitCode;
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -1,4 +1,4 @@
-//! The embedded cluster of `run` and `dev`.
+//! Starts the cluster that `rekindle run` and `dev` embed in their own process, and deploys the app to it.
 
 use std::net::TcpListener;
 use std::path::Path;

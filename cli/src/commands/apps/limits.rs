@@ -1,4 +1,4 @@
-//! `rekindle app limit`.
+//! Implements `rekindle app limit`, which lists and overrides an app's rate and concurrency limits.
 
 use anyhow::Result;
 use rekindle_console::apps::views;

@@ -1,4 +1,4 @@
-//! `rekindle check`, and its warnings in other commands.
+//! Implements `rekindle check`, which checks an app's protocols and lints its roles' code, and prints the same warnings in other commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! `rekindle mcp`, which the Python package implements with the official MCP SDK.
+//! Starts the Model Context Protocol server of `rekindle mcp`, which the Python package implements with the official MCP SDK.
 
 use std::ffi::OsStr;
 use std::os::unix::process::CommandExt;

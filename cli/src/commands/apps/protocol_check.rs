@@ -1,4 +1,4 @@
-//! `rekindle check FILE.scr`: the verdict of the runtime on a protocol, and `--fix`.
+//! Implements `rekindle check FILE.scr`, which reports whether the runtime accepts the file's protocols, and its `--fix` flag.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `test` and `protocol codegen` for apps, which the Python package implements.
+//! Runs `rekindle test` and `protocol codegen` for Python apps, by starting the Python package, which implements them.
 
 use std::ffi::OsStr;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `rekindle schedule …`
+//! Implements the `rekindle schedule` subcommands, which list, set, pause and trigger the schedules that start sessions.
 
 use std::process::ExitCode;
 

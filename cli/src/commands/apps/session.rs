@@ -1,4 +1,4 @@
-//! `rekindle session …`
+//! Dispatches the `rekindle session` subcommands, and implements the simple ones, such as waiting for a result or pausing a session.
 
 mod bad_release;
 pub(crate) mod bulk;

@@ -1,4 +1,4 @@
-//! `rekindle test`, and the helper processes that it starts.
+//! Implements `rekindle test`, which crashes roles at each event to check that they recover, and the helper processes that it starts.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! App sessions as text. Everything that users wrote passes through `shown` or `printable`.
+//! Formats app sessions as text for the terminal. Everything that users wrote passes through `shown` or `printable`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};

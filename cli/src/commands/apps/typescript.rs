@@ -1,4 +1,4 @@
-//! `test` and `protocol codegen` for TypeScript apps.
+//! Implements `rekindle test` and `protocol codegen` for TypeScript apps. The tests run in Node.js.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,4 +1,5 @@
-//! `rekindle app workers` and `app release`, and the services that have yet to release a protocol.
+//! Implements `rekindle app workers`, which lists an app's versions and attached workers, and `app release`, which directs new sessions to
+//! a version. It also finds the services that have yet to release a protocol.
 
 use anyhow::Result;
 use rekindle_console::apps::{verdicts, views};

@@ -1,4 +1,4 @@
-//! `rekindle worker`, which the SDKs implement.
+//! Implements `rekindle worker`: starts an app's code as an attached worker, which the app's SDK implements.
 
 use std::ffi::OsStr;
 use std::os::unix::process::CommandExt;

@@ -1,4 +1,5 @@
-//! The blob section of a cluster backup: checkpoints and app values too large for the log. It follows the cluster's state in the file.
+//! Writes, verifies and restores the blob section of a cluster backup: the checkpoints and app values that are too large for the log. This
+//! section follows the cluster's state in the file.
 //!
 //! Layout: [`CHECKPOINTS`]; for each blob that the state refers to, in its order, the length of the store's URL (2 bytes, little-endian),
 //! the URL and the blob; then BLAKE3 of all that. A blob that could not be copied has an empty URL and no data. A state without blobs

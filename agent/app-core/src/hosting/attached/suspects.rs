@@ -1,4 +1,4 @@
-//! Finds the session that kills attached workers. Suspects cannot get processes of their own, so they take turns instead.
+//! Finds the session whose code crashes attached workers. Suspects cannot get processes of their own, so they take turns instead.
 //!
 //! A fraction of one death's suspects runs at a time. The innocent ones thus need a few turns, however many they are, and each further
 //! death narrows the search until the culprit runs alone.

@@ -1,4 +1,4 @@
-//! The entry point: routes directives and frames to the sessions of one agent.
+//! Implements `Engine`, the crate's entry point: it routes the leader's directives and the workers' frames to the sessions of one agent.
 
 mod workers;
 

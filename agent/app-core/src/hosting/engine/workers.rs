@@ -1,4 +1,4 @@
-//! What the engine's owner reports about attached workers.
+//! Implements the `Engine` methods by which the agent reports on attached workers, for example that one has connected or is draining.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

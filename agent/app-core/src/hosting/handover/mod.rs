@@ -1,4 +1,4 @@
-//! Lets the instances of a spread session outlive the session's home agent.
+//! Lets the role instances that run on other agents (in a session with `spread`) outlive the session's own (*home*) agent.
 //!
 //! An agent that runs workers for another one keeps a transcript of each instance since its last durable checkpoint ([`Custody`]). A new
 //! home agent has only the durable journals. It replays each transcript in place of the instance, and then connects the instance, which has

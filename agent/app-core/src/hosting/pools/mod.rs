@@ -1,4 +1,4 @@
-//! Worker processes: which one hosts an instance, and when they start and end.
+//! Manages the agent's worker processes: decides which one hosts a role's instance, and when they start and end.
 //!
 //! Each revision has a pool per role, or per copy of a replicated role. Instances whose process crashes repeatedly are split over separate
 //! processes, until the instance that causes the crashes is isolated.

@@ -1,4 +1,4 @@
-//! The roles of `orders.scr`.
+//! Implements the roles of the app that `rekindle demo` runs, such as the shop and the bank. Their protocol is `orders.scr`.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The Rust SDK as source in a new project, which depends on it by path.
+//! Copies the Rust SDK's source into a project that `rekindle init` creates, and makes the project depend on it by path.
 
 use anyhow::{Context, Result};
 use toml::{Table, Value};

@@ -1,4 +1,4 @@
-//! The TypeScript SDK as an npm archive, on which a new project depends.
+//! Packs the TypeScript SDK as an npm archive, on which a project that `rekindle init` creates depends.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Answers the questions of `rekindle run`: from `--signal`, or else from standard input.
+//! Answers the questions that a session asks during `rekindle run`: from `--signal`, or else from standard input.
 
 use std::convert::Infallible;
 use std::io::{BufRead, IsTerminal};

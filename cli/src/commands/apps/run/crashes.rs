@@ -1,4 +1,4 @@
-//! `--crash` and `--kill-leader` of `rekindle run`.
+//! Reports the worker crashes that `rekindle run --crash` injects, and kills the leader with the first of them for `--kill-leader`.
 
 use std::convert::Infallible;
 

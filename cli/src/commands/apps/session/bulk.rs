@@ -1,4 +1,4 @@
-//! One action on every session that matches the filters of `session list`.
+//! Applies one action, such as a cancellation or an upgrade, to every session that matches the filters of `session list`.
 //!
 //! The sessions are listed first and then changed one by one, so a token has the same permissions as in single-session commands.
 

@@ -1,4 +1,4 @@
-//! `rekindle session erase`
+//! Implements `rekindle session erase`, which asks the cluster to erase the data of sessions, and writes the receipt.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::ErrorKind;

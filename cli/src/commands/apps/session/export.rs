@@ -1,4 +1,4 @@
-//! `rekindle session export`
+//! Implements `rekindle session export`, which writes each session, with its input and step results, to a file.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};

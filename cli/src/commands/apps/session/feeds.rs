@@ -1,4 +1,4 @@
-//! `session output`, `logs` and `stream`.
+//! Implements `rekindle session output`, `logs` and `stream`, which print a session's outputs, log messages and provisional output.
 
 use std::collections::VecDeque;
 use std::time::Duration;

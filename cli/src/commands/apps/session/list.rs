@@ -1,4 +1,4 @@
-//! `rekindle session list`
+//! Implements `rekindle session list`, which finds and prints the sessions that match a filter.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `rekindle recovery …`
+//! Implements the `rekindle recovery` subcommands, which list, show and explain the recoveries of a session.
 
 use std::process::ExitCode;
 

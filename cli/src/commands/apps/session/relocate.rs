@@ -1,4 +1,4 @@
-//! `rekindle session restart` and `move`.
+//! Implements `rekindle session restart`, which gives a role a new process, and `session move`, which moves roles to another agent.
 
 use anyhow::Result;
 use rekindle_console::apps::views::status_name;

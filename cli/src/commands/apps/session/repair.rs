@@ -1,4 +1,5 @@
-//! `rekindle session repair` and `rekindle session resolve`.
+//! Implements `rekindle session repair`, which redoes the work that depends on a wrong step, and `session resolve`, which marks orphaned
+//! steps as handled.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `rekindle session rewind` and `rekindle session fork`.
+//! Implements `rekindle session rewind`, which takes a session back to an earlier point, and `session fork`, which does so in a copy.
 
 use anyhow::Result;
 use rekindle_console::apps::rollbacks;

@@ -1,4 +1,4 @@
-//! `session signal`, `request` and `query` for app sessions.
+//! Implements `rekindle session signal`, `request` and `query`, which send a value to an app session or read one that it has published.
 
 use anyhow::{Result, ensure};
 use rekindle_console::apps::views;

@@ -1,4 +1,4 @@
-//! `rekindle session show --steps`.
+//! Implements `rekindle session show --steps`, which prints the timeline of a session's steps and messages.
 
 use anyhow::Result;
 use rekindle_console::apps::timeline::{ModelCall, ToolCall, interrupted_calls, kind_name, outcome_name, view};

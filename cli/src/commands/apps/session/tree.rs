@@ -1,4 +1,4 @@
-//! `rekindle session tree`
+//! Implements `rekindle session tree`, which prints a session with its child sessions and their descendants.
 
 use anyhow::Result;
 use rekindle_console::apps::tree::{MAX_DESCENDANTS, Tree};
