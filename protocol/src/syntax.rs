@@ -1,4 +1,4 @@
-//! From text to tree: lexer, parser, syntax tree.
+//! Groups the modules that turn a protocol's Scribble source into a syntax tree: the lexer, the parser and the tree's types.
 
 pub(crate) mod ast;
 pub(crate) mod lexer;

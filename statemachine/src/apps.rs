@@ -1,4 +1,4 @@
-//! Applications: revisions, their sessions, and the history of finished sessions.
+//! Groups the state machine's modules for applications: the data and rules of their revisions, sessions and finished sessions.
 //!
 //! One agent runs an application session, although its workers may be [`spread`] over others. Every role is in mode
 //! `replay`, and messages stay in that agent's memory. The log holds each role's [`Journal`](journal::Journal): enough

@@ -1,4 +1,4 @@
-//! The state of the cluster itself: agents, leases, tokens and feature levels.
+//! Groups the replicated state of the cluster itself: agents, leases, tokens and feature levels.
 
 pub mod access;
 pub(crate) mod agents;

@@ -1,4 +1,4 @@
-//! The encoding of entries and snapshots, each versioned separately.
+//! Encodes and decodes the Raft log's entries and the state's snapshots. Each of the two has its own format version.
 //!
 //! The formats of earlier releases are still read: entries by [`old_entries`], and snapshots by [`v1`] to [`v4`]. Unknown
 //! versions are rejected.

@@ -1,4 +1,4 @@
-//! Log entries and their commands, grouped by sender.
+//! Defines the entries of the Raft log and the commands that they carry, grouped by sender.
 
 use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::table::RecoveryTable;

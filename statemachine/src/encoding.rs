@@ -1,4 +1,4 @@
-//! Encodings that any type may use. The layouts of entries and snapshots are in [`codec`](crate::codec).
+//! Groups the serialization helpers that any type may use. The layouts of entries and snapshots are in [`codec`](crate::codec).
 
 pub(crate) mod arc;
 pub(crate) mod bytes;

@@ -1,4 +1,4 @@
-//! The replicated state machine: protocols, sessions, agents, failures, recoveries.
+//! Implements the state machine that the nodes replicate with Raft. It holds the protocols, sessions, agents, failures and recoveries.
 //!
 //! Pure and synchronous: [`StateMachine::apply`] takes an entry, and returns a reply and the effects that the leader is
 //! to carry out. Time and ids come in with the entry. The same entries give the same bytes on every node.

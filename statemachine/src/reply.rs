@@ -1,4 +1,4 @@
-//! The replies to commands.
+//! Defines the replies that the state machine returns for the commands in the log.
 
 mod apps;
 pub(crate) mod encoding;

@@ -1,4 +1,4 @@
-//! The settings of a deployment that affect recovery: recovery mode, retention, kinds of failure.
+//! Defines the inputs that decide where a role can resume: its recovery mode, the retention of messages, and the kind of failure.
 
 use serde::{Deserialize, Serialize};
 

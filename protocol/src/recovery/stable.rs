@@ -1,4 +1,4 @@
-//! The stable line: below it, no failure can ever roll a role back.
+//! Computes the stable line: for each role, the position below which no failure can ever roll it back.
 //!
 //! It is the recovery line that would result if every role failed at once and its host were lost. Only recovery points
 //! that survive this count, and no message may be in transit. No later loss can therefore move the line back, and

@@ -1,4 +1,4 @@
-//! The global recovery table: the worst-case effect of each failure, computed before anything runs.
+//! Computes a protocol's recovery table before anything runs: for each failure, the roles that it rolls back in the worst case.
 //!
 //! Invariants
 //! * sound: for every run that ends with role `r` in state `s` and every set of stored checkpoints, the recovery line

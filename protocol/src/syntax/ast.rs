@@ -1,4 +1,4 @@
-//! The syntax tree of a module.
+//! Defines the syntax tree of a Scribble source file (a module): its imports, declarations, protocols and statements.
 //!
 //! Invariant: blocks are nested at most [`MAX_NESTING`](super::parser::MAX_NESTING) deep, so recursion over the tree
 //! is bounded; sequences are vectors, so their length costs no stack.

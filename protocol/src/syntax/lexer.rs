@@ -1,4 +1,4 @@
-//! Text to tokens. Total: any bytes give tokens and findings, never a panic.
+//! Splits Scribble source into tokens. Any bytes give tokens and diagnostics, never a panic.
 
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Span};

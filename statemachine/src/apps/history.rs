@@ -1,4 +1,4 @@
-//! Finished sessions. When a session finishes, every node writes its [`records`] to its history store and drops its journals.
+//! Keeps track of finished sessions. When one finishes, every node writes its [`records`] to its history store and drops its journals.
 //!
 //! An index refuses the ids that have run, and orders the sessions by expiry. At feature level 5 it is in the state. From level 6 on it
 //! is in the store, and each entry carries the [`Lookups`] that it needs, so the state does not grow with the history.

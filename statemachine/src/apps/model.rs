@@ -1,4 +1,4 @@
-//! The data of applications. It imports no rules.
+//! Groups the data types of applications, such as revisions, sessions, journals and commands. It imports no rules.
 
 pub mod blobs;
 mod clock;

@@ -1,4 +1,4 @@
-//! The rules that change the state, and the dispatch of each command to its rule.
+//! Dispatches each command of an application to its *rule*: the function, in a submodule, that applies it to the replicated state.
 
 mod children;
 pub(crate) mod context;

@@ -1,4 +1,4 @@
-//! Read-only derivations from the state, for agents, clients and the leader.
+//! Groups the read-only computations on the state of applications, such as directives for agents and previews of rewinds for clients.
 
 pub mod attachment;
 pub(crate) mod audit;

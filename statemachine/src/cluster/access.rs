@@ -1,4 +1,4 @@
-//! Client permissions.
+//! Defines the permission levels of clients, and the sessions and apps to which a client's access is limited.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The leases and duties of agents.
+//! Defines the records of agents' leases, and each agent's *duty*: whether it accepts new roles, is cordoned or is draining.
 //!
 //! A lease begins with [`Command::RegisterAgent`](crate::command::Command::RegisterAgent) and ends with
 //! [`Command::ExpireAgent`](crate::command::Command::ExpireAgent) or with another instance of the same agent. The

@@ -1,4 +1,4 @@
-//! Client tokens.
+//! Stores, creates and revokes the tokens with which clients authenticate.
 //!
 //! Invariants
 //! * the state holds only digests, from which no token can be recovered;

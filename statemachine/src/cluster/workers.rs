@@ -1,4 +1,4 @@
-//! The settings of worker processes that the cluster passes on to agents.
+//! Defines the resource limits and secrets of worker processes, which the cluster passes on to agents, and the limit on standbys.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
-//! Layouts of stored deployments: quoted reasons, and the fields of roles that format 7 stores after the sessions, so that sessions keep the
-//! encoding of earlier formats.
+//! Encodes parts of the deployment-file sessions that releases up to 0.8.0 stored: quoted reasons, and the fields of roles that format 7
+//! stores after the sessions, so that sessions keep the encoding of earlier formats.
 
 use std::num::NonZeroU64;
 

@@ -1,4 +1,4 @@
-//! The layouts of the ledger, in storage and between nodes and agents.
+//! Encodes the ledger, a session's record of its steps, timers, waits and children, for storage and between nodes and agents.
 //!
 //! Fields are stored with their names, in this order. A field that level 6 lacks is omitted while it has its default value.
 

@@ -1,5 +1,5 @@
-//! The layout of a session's notices between nodes and agents. It dates from before permits and outgoing signals, so grants, receipts and
-//! requests of both kinds follow the fired timers.
+//! Encodes the notices that tell a session's agent of events such as fired timers. The layout dates from before permits and outgoing
+//! signals, so grants, receipts and requests of both kinds follow the fired timers.
 
 use rekindle_protocol::image::RoleId;
 use serde::de::DeserializeOwned;

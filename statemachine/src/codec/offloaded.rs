@@ -1,4 +1,4 @@
-//! The layouts of an offloaded session's head in a snapshot, and of its record in the history store.
+//! Encodes a waiting session that was moved to disk: the part that stays in a snapshot (its *head*), and its record in the history store.
 
 use serde::Deserialize;
 

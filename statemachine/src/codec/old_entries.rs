@@ -1,4 +1,4 @@
-//! Entries of formats 1 to 4, which are read but never written. Their commands have the current tags, and fewer fields.
+//! Decodes the log entries that earlier releases wrote in formats 1 to 4. Their commands have the current tags, and fewer fields.
 
 use rekindle_protocol::history::History;
 use serde::de::DeserializeOwned;

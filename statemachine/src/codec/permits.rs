@@ -1,4 +1,4 @@
-//! The stored layout of a permit. One with a single limit and no cost has only the fields of level 6.
+//! Encodes a step's permit to run under rate or concurrency limits. One with a single limit and no cost has only the fields of level 6.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};

@@ -1,4 +1,4 @@
-//! Logs and snapshots of format 1, which is read but never written.
+//! Decodes the logs and snapshots that earlier releases stored in format 1. This release never writes it.
 //!
 //! Replaying such a log must give byte for byte the same state as loading its snapshot, so the data keeps its original
 //! meaning. In this format, reports have no generation, acknowledgements have no directive revision, and a session

@@ -1,4 +1,4 @@
-//! Logs and snapshots of format 2, which is read but never written.
+//! Decodes the logs and snapshots that earlier releases stored in format 2. This release never writes it.
 //!
 //! In this format, histories start at position 0 and are never garbage-collected, machines have no borders, and message
 //! counts are dense lists indexed by role. Sessions have no secret, so their agents accept unauthenticated messages.

@@ -1,4 +1,4 @@
-//! Logs and snapshots of format 3, which is read but never written.
+//! Decodes the logs and snapshots that earlier releases stored in format 3. This release never writes it.
 //!
 //! In this format, sessions cannot pause: one that cannot continue fails, and sessions started under it still do. It
 //! has no process settings and no stderr tail.

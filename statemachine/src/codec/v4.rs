@@ -1,4 +1,4 @@
-//! Logs and snapshots of format 4, which is read but never written.
+//! Decodes the logs and snapshots that earlier releases stored in format 4. This release never writes it.
 //!
 //! In this format, all checkpoints are in the log, sessions have no line length limit, and decisions do not record how
 //! much they undo.

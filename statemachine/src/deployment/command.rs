@@ -1,4 +1,5 @@
-//! The commands that agents send for sessions, and the values that the commands of clients carry.
+//! Defines the commands that agents sent for sessions, and the values in the commands of clients.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 mod agent;
 mod report;

@@ -1,4 +1,5 @@
-//! The effects that `apply` asks the leader to carry out: directives (orders) for agents.
+//! Defines the directives (orders) for agents that `apply` returns to the leader.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! A directive describes the state that an agent must reach. Directives may be duplicated, or lost with a leader; the
 //! state records which are outstanding (`StateMachine::outstanding`), so the next leader resends them. An agent ignores

@@ -1,4 +1,4 @@
-//! Session events, for watchers.
+//! Defines the events of a session that watchers are shown. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::policy::FailureKind;

@@ -1,4 +1,4 @@
-//! Secondary indexes over sessions and agents. They are derived, and never stored.
+//! Indexes agents and the deployment-file sessions that releases up to 0.8.0 stored. The indexes are derived, and never stored.
 //!
 //! An update costs time proportional to the size of one session, or to the logarithm of the number of sessions.
 

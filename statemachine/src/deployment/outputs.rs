@@ -1,5 +1,5 @@
-//! The outputs of a role. An output is released once no failure can undo it: when the stable line has passed it, or the
-//! session has completed.
+//! Holds a role's outputs, and releases each once no failure can undo it: when the stable line has passed it, or the session has completed.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! Invariants
 //! * outputs are numbered consecutively from 1, and a released output never changes;

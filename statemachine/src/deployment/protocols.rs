@@ -1,4 +1,5 @@
-//! Registered protocols: compiled images, checked before anything relies on their shape.
+//! Validates a compiled protocol (an *image*) before anything relies on its shape, and computes its id. Releases up to 0.8.0 registered
+//! such images for deployment files; `rekindle protocol check` also applies the validation.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The messages that an external role has received, so that an answer is delivered again only to the same question.
+//! Records the messages that an external role has received, so that an answer is delivered again only to the same question.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! A rollback does not remove an entry: when the role receives a message at that position again, the two are compared.
 

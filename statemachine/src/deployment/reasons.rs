@@ -1,4 +1,5 @@
-//! Why a role failed, or a session paused or ended. [`reply::reasons`](crate::reply::reasons) describes the templates.
+//! Defines why a role failed, or a session paused or ended, in the deployment-file sessions that releases up to 0.8.0 stored.
+//! [`reply::reasons`](crate::reply::reasons) describes the templates.
 
 use crate::reply::Quoted;
 use crate::reply::encoding::{self, Encoded, reasons};

@@ -1,4 +1,5 @@
-//! The data of recoveries, from failure to resume. Number 0 is the launch: a recovery to the start.
+//! Defines the data of a recovery, from failure to resume. Number 0 is the launch: a recovery to the start.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! A recovery is [`Gathering`] while positions of frozen roles are awaited, then [`Restoring`] while its decision is
 //! carried out; in both it is open, and held by the session's phase. Afterwards it is a finished [`Recovery`].

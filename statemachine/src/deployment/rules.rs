@@ -1,4 +1,4 @@
-//! The rules: what each command does to a session.
+//! Groups the rules that apply each command to a session. Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! There is one handler per command, plus shared helpers. A rule reads its context, and may change only what it is
 //! given: a session or some of its fields, and the effects. Rules do not access the state's maps.

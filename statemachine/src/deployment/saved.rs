@@ -1,5 +1,5 @@
-//! Checkpoints as the log stores them: inline if small, otherwise as the name of a blob. Also saved roles, from which
-//! another session can continue.
+//! Defines how deployment-file sessions (up to 0.8.0) stored checkpoints, inline if small and otherwise as the name of a blob, and the
+//! saved roles from which another session can continue. The blob store and backups also use its `Blob` type.
 //!
 //! Invariant: a blob name is used once. A blob never changes, and one that may be deleted is never needed again.
 

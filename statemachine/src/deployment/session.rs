@@ -1,4 +1,4 @@
-//! The data of sessions and their roles.
+//! Defines a deployment-file session and its roles, as releases up to 0.8.0 stored them.
 //!
 //! Invariants, which `Session::invariants_hold` checks
 //! * `roles` is parallel to the protocol's roles and to the spec's;

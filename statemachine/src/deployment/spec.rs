@@ -1,4 +1,5 @@
-//! The specification of a session: its deployment, in the order of the protocol's roles.
+//! Defines the settings of a deployment-file session, such as placement and restart strategy, as releases up to 0.8.0 stored them, in the
+//! order of the protocol's roles.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

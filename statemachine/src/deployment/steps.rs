@@ -1,4 +1,4 @@
-//! The log of a role's steps: side effects that run at most once per key.
+//! Records a role's steps: side effects that run at most once per key. Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! Invariants
 //! * while a key is recorded, only one request for it, with its duplicates, is answered with [`Step::New`];

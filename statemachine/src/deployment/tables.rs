@@ -1,5 +1,5 @@
-//! Deduplicated recovery tables. Sessions with the same protocol and policy have the same table, which may be the
-//! largest part of their state, so each is stored once while a session refers to it.
+//! Stores each recovery table once while a session refers to it. Sessions with the same protocol and policy have the same table, which may
+//! be the largest part of their state. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::recovery::table::RecoveryTable;
 

@@ -1,4 +1,4 @@
-//! The responses that an open recovery awaits from agents.
+//! Describes the responses that an open recovery awaits from agents, in a deployment-file session of a release up to 0.8.0.
 
 use rekindle_protocol::image::RoleId;
 

@@ -1,4 +1,4 @@
-//! For `#[serde(with = "crate::encoding::arc")]`: an `Arc` as its value.
+//! Serializes an `Arc` as the value that it holds, for `#[serde(with = "crate::encoding::arc")]`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Connects applications and the history to the rest of the state.
+//! Implements the state machine's methods for applications, such as finding what a node must read from its history store for a command.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The state that a snapshot holds.
+//! Defines the whole replicated state, which is what a snapshot holds, and checks its invariants.
 
 use std::collections::{BTreeSet, VecDeque};
 

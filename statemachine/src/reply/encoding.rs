@@ -1,4 +1,4 @@
-//! Stores a typed reason as one string, which is the format of every release.
+//! Encodes a typed reason, such as why a command was rejected, as one string and decodes it again. Every release uses that format.
 //!
 //! A string decodes to the first variant that encodes to exactly that string. Fields are never altered, so the text of
 //! an operator or a worker is shown as it was written.

@@ -1,4 +1,4 @@
-//! Why a command was rejected.
+//! Defines the detailed reasons why the state machine rejects a command, with their stored and displayed texts.
 //!
 //! Each variant has a template that is its encoding in the replicated state, and after `=>` the text that is shown, if
 //! that differs. Encodings are frozen, because every release must store the same bytes. Shown text may change freely.

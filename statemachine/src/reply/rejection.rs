@@ -1,4 +1,4 @@
-//! Why a command is refused.
+//! Defines the error with which the state machine refuses a command, and the outcomes of ended sessions.
 
 use std::fmt;
 

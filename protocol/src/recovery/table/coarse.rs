@@ -1,4 +1,4 @@
-//! Computes rows by reachability alone, for protocols with too many configurations to explore.
+//! Computes the rows of a recovery table from who sends to whom alone, for protocols with too many configurations to explore.
 //!
 //! The result is sound and finite for every protocol. A role that rolls back can leave an orphan message with any role
 //! that it ever sends to. Under `volatile` it also loses its mailbox, which affects any role that sends to it.

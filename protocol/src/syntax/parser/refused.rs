@@ -1,4 +1,4 @@
-//! Recognizes constructs of Scribble dialects and rejects them by name: once per file, without follow-up errors.
+//! Recognizes unsupported constructs of other Scribble dialects and rejects them by name: once per file, without follow-up errors.
 
 use std::collections::HashSet;
 

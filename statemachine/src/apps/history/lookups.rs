@@ -1,5 +1,5 @@
-//! What the leader reads from the history store before it proposes a command. The answers travel in the entry, so that applying it
-//! reads no disk and is the same on every node.
+//! Defines what the leader reads from the store of finished sessions before it proposes a command. The answers travel in the entry, so that
+//! applying it reads no disk and is the same on every node.
 //!
 //! The state keeps only the changes that an entry in flight could have missed, and lays them over those answers. An
 //! entry whose answers are too old, as just after an election, has no effect, and the client retries.

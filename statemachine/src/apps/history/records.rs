@@ -1,4 +1,4 @@
-//! The keys and values of the history store.
+//! Encodes and decodes the keys and values of the history store, in which each node keeps the finished sessions on disk.
 //!
 //! * `0, !generation`: the summary, so that a scan lists the newest first;
 //! * `1, generation`: the [`Details`];

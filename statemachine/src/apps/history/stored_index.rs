@@ -1,4 +1,5 @@
-//! The state's part of the index of finished sessions from feature level 6 on: the changes that a [`Lookups`] may have missed.
+//! Keeps the recent changes to the on-disk index of finished sessions, which the leader's read of it (a [`Lookups`]) may have missed. From
+//! feature level 6 on, they are the only part of that index in the replicated state.
 //!
 //! Invariants
 //! * the store has every change, and the state has those after `released`;

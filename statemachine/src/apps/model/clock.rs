@@ -1,4 +1,4 @@
-//! The time of applications, which follows real time.
+//! Defines the replicated clock that applications and their timers use, which follows real time.
 //!
 //! Entry time counts only the time in which a node runs, as leases and restart budgets need. Applications see it with an offset, which the
 //! leader sets from the nodes' wall clocks.

@@ -1,4 +1,4 @@
-//! The commands of applications.
+//! Defines the log commands that change applications and their sessions, such as starting, waking or signalling a session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

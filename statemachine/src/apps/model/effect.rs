@@ -1,4 +1,4 @@
-//! The work that an entry leaves for a node: directives, history writes, events and measurements.
+//! Defines the work that a node does after it applies an app's log entry: directives, history writes, events and measurements.
 
 use std::sync::Arc;
 

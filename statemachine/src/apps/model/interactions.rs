@@ -1,4 +1,5 @@
-//! A role's dealings with the world outside its protocol, one module for each kind. A rollback must account for all of them.
+//! Groups the records of what a role does outside its protocol, such as steps, timers, signals and child sessions, in one module for each
+//! kind. A rollback must account for all of them.
 
 mod call;
 pub(crate) mod children;

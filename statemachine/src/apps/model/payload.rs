@@ -1,4 +1,4 @@
-//! Opaque bytes with a content type.
+//! Defines the form in which inputs, results and other values of users are stored: opaque bytes with a content type.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Apps and their immutable revisions.
+//! Defines the stored record of an app and of its revisions, the immutable definitions that its sessions follow.
 
 pub mod attached;
 mod outline;

@@ -1,4 +1,4 @@
-//! An unfinished session of an application: its [`Past`], and the rest, which is its *head*.
+//! Defines an unfinished session of an application: its [`Past`], such as its input and journals, and the rest, which is its *head*.
 //!
 //! The past of a waiting session may be [`offloaded`] to disk. Code that takes an [`AppSession`] has the past. Code that takes a
 //! [`SessionHead`] works for every session, and cannot name the past's fields.

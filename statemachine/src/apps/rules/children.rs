@@ -1,4 +1,4 @@
-//! Sessions that a role starts. To the parent, a child's start and end are timers that fire with an outcome.
+//! Starts, cancels and follows child sessions. To the parent, a child's start and end are timers that fire with an outcome.
 //!
 //! A report only requests a child. A later `Wake` of the parent starts it, because each session takes its generation from an entry of
 //! its own. A child with sizes waits for `StartChild` instead, which carries its compiled protocol. The child's id follows from the

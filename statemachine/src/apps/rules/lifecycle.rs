@@ -1,4 +1,4 @@
-//! The life cycle of a session: its start, its assignment to agents, and its move into the history.
+//! Groups the rules for a session's life cycle: its start, its assignment to agents, and its move into the history when it finishes.
 //!
 //! Each assignment has a new epoch. Only reports of the current epoch are applied, once each and in sequence. An assignment ends when the
 //! agent releases the session (eviction, pause or drain) or loses its lease. The next agent receives the journals with its assignment. The

@@ -1,4 +1,4 @@
-//! Records what operators have done to a session.
+//! Adds each command of an operator to the session's timeline, with who gave it and why, and marks the sessions of a restored cluster.
 
 use std::cmp::Reverse;
 

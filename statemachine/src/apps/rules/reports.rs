@@ -1,4 +1,4 @@
-//! Applies an agent's records to a session.
+//! Applies an agent's report of a session's progress, such as its journal events and checkpoints, to the replicated state.
 
 use std::collections::BTreeMap;
 

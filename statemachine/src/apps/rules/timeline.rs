@@ -1,4 +1,4 @@
-//! Adds entries to a session's timeline.
+//! Adds entries, such as signals and rollbacks, to a session's timeline: the list of its recent activity that is kept for display.
 
 use rekindle_protocol::image::RoleId;
 

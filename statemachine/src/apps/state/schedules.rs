@@ -1,4 +1,4 @@
-//! Reads a schedule alike, whether the app's code or a client defines it.
+//! Looks up an app's schedules, and presents them in one form whether the app's code or a client defines them.
 
 use super::Apps;
 use crate::apps::model::revision::unknown_app;

@@ -1,4 +1,4 @@
-//! The timeouts that a session inherits from its ancestors.
+//! Computes when a session times out: at its own deadline, or at an earlier one that it inherits from an ancestor.
 
 use crate::apps::model::SessionHead;
 use crate::apps::state::Apps;

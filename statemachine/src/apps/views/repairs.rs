@@ -1,4 +1,4 @@
-//! Finds how far a repair has to go back, and prepares and reads the trial of its dry run.
+//! Finds how far `session repair` has to go back. For a dry run, it prepares a trial replay of the session and interprets the result.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

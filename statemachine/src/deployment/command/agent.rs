@@ -1,4 +1,4 @@
-//! The commands that an agent may send for a deployment file's session.
+//! Defines the commands that an agent sent for a session. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;

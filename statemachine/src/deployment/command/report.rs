@@ -1,4 +1,5 @@
-//! What agents report about roles: failure causes, reasons for blocking, and warnings.
+//! Defines what agents reported about roles: failure causes, reasons for blocking, and warnings.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use std::fmt;
 

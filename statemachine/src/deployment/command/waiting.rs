@@ -1,4 +1,4 @@
-//! Why a role is blocked on other roles.
+//! Defines the reasons why a role is blocked on other roles. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Handles a role's acknowledgement of a decision or of the launch. The last acknowledgement resumes the session.
+//! Handles a role's acknowledgement of a recovery decision or of the launch. The last acknowledgement resumes the session.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::image::RoleId;
 

@@ -1,4 +1,5 @@
 //! Handles the loss or return of an agent: what happens to its roles and to the messages on its disk.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! Under retention `durable`, a role stays with the disk that has its events and messages. If only the agent's process
 //! is gone, its successor is asked for the role's position. The recovery waits for that until the disk is known to be

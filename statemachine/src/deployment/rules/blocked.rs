@@ -1,5 +1,5 @@
-//! Records that a role is blocked by something outside its control, so that operators can see it. A role that its host
-//! cannot start may move to another agent.
+//! Records that a role is blocked by something outside its control, so that operators can see it. A role that its host cannot start may
+//! move to another agent. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::recovery::policy::FailureKind;
 

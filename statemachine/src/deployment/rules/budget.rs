@@ -1,4 +1,4 @@
-//! Counts a session's failures against its `max_restarts`.
+//! Counts a session's failures against its `max_restarts`. Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! It counts each failure that an agent reports and that opens a recovery. The loss of an agent does not count, because
 //! it is not the workers' fault and takes at least a lease each time. Neither does the loss of a keeper, the launch, or

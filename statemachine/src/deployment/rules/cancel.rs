@@ -1,4 +1,4 @@
-//! Cancels a session.
+//! Cancels a session. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use crate::deployment::effect::Effect;
 use crate::deployment::rules::context::{RuleContext, require_live, require_named};

@@ -1,4 +1,4 @@
-//! Checkpoints: a worker's saved state at a position.
+//! Validates and stores a checkpoint: a worker's saved state at a position. Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! Invariants
 //! * a checkpoint's position is among the known events of its role, which are validated up to that position;

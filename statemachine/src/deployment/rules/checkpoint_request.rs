@@ -1,4 +1,5 @@
-//! Handles requests for roles to checkpoint at the same border.
+//! Handles requests for roles to checkpoint at the same point of their protocol (a *border*).
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! This is the coordinated checkpoint of Koo and Toueg (1987). The log entry is the first phase, which no crash can
 //! undo, and the stable line's rise to the border is the second. Only roles on which the requested role can depend take

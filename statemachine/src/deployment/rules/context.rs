@@ -1,4 +1,4 @@
-//! The read-only context of rules, and the checks that they share.
+//! Defines the read-only context of rules, and their shared checks. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Image, Machine, RoleId};

@@ -1,5 +1,5 @@
-//! Crash loops: consecutive failures of a role without progress. Decides the restart delay, whether the fault is
-//! deterministic, and whether the host may be at fault.
+//! Tracks a role's consecutive failures without progress, and decides the restart delay, whether the fault is deterministic, and whether
+//! the host may be at fault. Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! The host is suspected if the role has completed no event on it. The role then moves to another host that was not
 //! recently suspected, if there is one. A role that has made progress stays, because the cause lies elsewhere and its

@@ -1,4 +1,4 @@
-//! Deadlock detection.
+//! Detects deadlocks among the blocked roles of a session. Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! A recovery that follows the protocol never leaves a deadlock. One-for-one restarts can, and so can workers that
 //! choose their next action, or send more than their channels hold.

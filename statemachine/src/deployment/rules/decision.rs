@@ -1,4 +1,5 @@
-//! The decision: the recovery line over all positions, and what follows from it for each role.
+//! Decides a recovery: computes the recovery line from all positions, and what follows from it for each role.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Issues directives, and builds them from the session's state.
+//! Builds directives for agents from a session's state, and issues them. Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! Directives are effects of log entries and may be lost or duplicated. The state records which are outstanding, so a
 //! new leader resends them. Each is self-contained and idempotent.

@@ -1,4 +1,4 @@
-//! Records an output that a worker emits.
+//! Records an output that a worker emits. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use crate::cluster::features::Feature;
 use crate::deployment::rules::context::{Process, RuleContext, require_current};

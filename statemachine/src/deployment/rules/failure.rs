@@ -1,4 +1,4 @@
-//! Handles an agent's report that a worker failed.
+//! Handles an agent's report that a worker failed. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;

@@ -1,4 +1,4 @@
-//! Handles a worker that has performed its last event and exited.
+//! Handles a worker that has performed its last event and exited. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use crate::deployment::command::FailureCause;
 use crate::deployment::effect::Effect;

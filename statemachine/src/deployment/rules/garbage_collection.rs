@@ -1,4 +1,4 @@
-//! Garbage-collects everything below the stable line, which no failure can need any more.
+//! Deletes a session's data below the stable line, which no failure can need. Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! Invariants
 //! * stable lines only rise, and no recovery rolls a role back below one;

@@ -1,5 +1,5 @@
-//! Pauses a session that needs an operator's decision. Nothing is discarded: its recovery is opened and decided as
-//! usual, but the restarted roles do not start until the operator resumes the session.
+//! Pauses a session that needs an operator's decision. Nothing is discarded: its recovery is opened and decided as usual, but the restarted
+//! roles do not start until the operator resumes the session. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::FailureKind;

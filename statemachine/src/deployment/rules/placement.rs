@@ -1,4 +1,4 @@
-//! Placement: which agent runs a role that has none.
+//! Chooses an agent for each role that has none. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Handles a frozen role's report of its position.
+//! Handles the position that a role reports once a recovery has stopped it. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;

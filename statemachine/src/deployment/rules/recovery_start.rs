@@ -1,4 +1,5 @@
 //! Opens a recovery: determines the failed and the frozen roles, and the positions that are already known.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! The roles of a deployment file run on several agents, so the nodes collect their positions and compute the line:
 //!

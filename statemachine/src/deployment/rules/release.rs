@@ -1,5 +1,5 @@
-//! Ensures that no role runs twice: an agent that may have a process of a role releases it before another agent gets
-//! the role.
+//! Ensures that no role runs twice: an agent that may have a process of a role releases it before another agent gets the role.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! A handover of the role's messages implies the release. If the handover fails or is not needed, a directive tells the
 //! old agent to confirm the release to the cluster. If it does not, its lease ends.

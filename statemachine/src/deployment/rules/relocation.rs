@@ -1,5 +1,5 @@
-//! Restarts or moves roles on request, as recoveries without a failure. The agent releases the role at a position where
-//! no work is repeated.
+//! Restarts or moves roles on request, as recoveries without a failure. The agent releases the role at a position where no work is
+//! repeated. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{FailureKind, Mode};

@@ -1,4 +1,4 @@
-//! Ends a session, for any reason.
+//! Ends a session, for any reason. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::history::{Base, History};
 

@@ -1,4 +1,5 @@
-//! Signals: messages that a person or a client program sends as an external role.
+//! Accepts signals: messages that a person or a client program sends as an external role.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! A signal is committed before the role's process receives it, so that the role sends the same message again after a
 //! failure.

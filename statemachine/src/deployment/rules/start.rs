@@ -1,4 +1,5 @@
 //! Validates and starts a session. Its launch is recovery 0, a recovery to the start.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Steps: irreversible side effects. A worker asks before it runs one, and reports the result afterwards.
+//! Handles a worker's request to run a step, an irreversible side effect, and its later report of the result.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use crate::cluster::features::Feature;
 use crate::deployment::rules::context::{

@@ -1,4 +1,5 @@
-//! Restart strategies that ignore the protocol: a fixed set of roles starts over, and the others continue unchanged.
+//! Implements the restart strategies that ignore the protocol: a fixed set of roles starts over, and the others continue unchanged.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! A restarted role is in its machine's initial state, but its channels keep their counts: messages sent to it are lost
 //! with its mailbox, messages from it stay sent, and new ones follow them. The other roles may therefore wait for lost

@@ -1,4 +1,5 @@
-//! Transfers: a role under retention `durable` moves from the disk of one agent to that of another.
+//! Moves a role under retention `durable` from the disk of one agent to that of another.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! The source disk stays the role's home until the destination acknowledges the restore, which it does only after it has synced the
 //! role's events and messages. That entry commits the transfer. Any recovery that opens earlier aborts it, and the role restarts

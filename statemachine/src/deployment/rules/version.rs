@@ -1,4 +1,4 @@
-//! Handles code that changes during a session.
+//! Handles a change of a role's code during a session. Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! A worker in mode `replay` recovers by repeating its events. Different code could behave differently, and contradict
 //! the messages that its peers have received. New code therefore starts where nothing has to be replayed: at a

@@ -1,4 +1,5 @@
-//! Where a role's data is, and the state of its move to another agent.
+//! Records where a role's data is, and the state of its move to another agent.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A role's progress: its events and checkpoints since the stable line.
+//! Records a role's events and checkpoints since the stable line. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The failures that decide when and where a role starts next.
+//! Records the failures that decide when and where a role starts next. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use std::collections::BTreeMap;
 

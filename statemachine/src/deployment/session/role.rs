@@ -1,4 +1,4 @@
-//! One role of a session, composed of a part per concern.
+//! Defines one role of a deployment-file session, as releases up to 0.8.0 stored it, with one part per concern.
 //!
 //! postcard stores a nested struct as its fields in order, so the order of all fields, across the parts, is the snapshot format.
 

@@ -1,4 +1,4 @@
-//! The recorded state of roles that are blocked on other roles.
+//! Records the state of roles that are blocked on other roles. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Reads what `rmp_serde` writes with field names.
+//! Implements a small `MessagePack` deserializer for the values that `rmp_serde` writes with field names.
 //!
 //! The library's deserializer offers every kind of value to every visitor, and compiles each type for three deserializers. This one reads
 //! only the kind that the type asks for. Like postcard, it therefore supports neither `untagged` nor `flatten`.

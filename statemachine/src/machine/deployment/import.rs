@@ -1,4 +1,4 @@
-//! Replaces a stored deployment session with an app session that starts at its stable line.
+//! Replaces a deployment-file session that a release up to 0.8.0 stored with an app session that starts at its stable line.
 //!
 //! The leader converts the [line](super::stable_line), because that takes the blob store. No node proposes reports for
 //! a stored session, so its line and its steps cannot change between that and the entry. Outputs and answers move

@@ -1,4 +1,4 @@
-//! Starts a session from a snapshot that contains steps.
+//! Starts a session from a snapshot that contains steps. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use crate::deployment::effect::Effect;
 use crate::deployment::rules::context::EntryMeta;

@@ -1,4 +1,4 @@
-//! Bounds the outputs of ended sessions.
+//! Trims the outputs that ended sessions keep. Only logs of deployment-file sessions (up to 0.8.0) use this.
 //!
 //! A session keeps all its outputs when it ends, because clients that follow it have not read the last ones yet. It loses the excess over
 //! [`OUTPUTS_LEFT_BYTES`](limits::OUTPUTS_LEFT_BYTES) per role when later sessions need the space.

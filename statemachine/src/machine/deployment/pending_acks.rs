@@ -1,4 +1,5 @@
-//! The acknowledgements that open recoveries wait for, and moving roles away from an agent that does not send them.
+//! Lists the acknowledgements that open recoveries wait for, and moves roles away from an agent that does not send them.
+//! Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use std::ops::RangeBounds;
 

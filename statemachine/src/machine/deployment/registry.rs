@@ -1,4 +1,4 @@
-//! Registers and deletes protocols, and starts and deletes sessions.
+//! Registers and deletes protocols, and starts and deletes sessions. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use rekindle_protocol::image::Image;
 

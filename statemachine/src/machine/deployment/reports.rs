@@ -1,4 +1,4 @@
-//! Calls the rule for an agent's report.
+//! Dispatches an agent's report to the rule that applies it. Only logs of deployment-file sessions (up to 0.8.0) use this.
 
 use crate::deployment::command::AgentReport;
 use crate::deployment::effect::Effect;

@@ -1,4 +1,4 @@
-//! The child sessions that roles have requested.
+//! Tracks the child sessions that a session's roles have requested, and whether each has started or finished.
 
 use std::collections::{BTreeMap, BTreeSet};
 

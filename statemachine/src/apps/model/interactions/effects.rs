@@ -1,4 +1,5 @@
-//! One role's part of the [ledger](super::ledger): its interactions since its checkpoint, and the leftovers of rollbacks.
+//! Records one role's steps, timers, waits and child sessions since its checkpoint, and the leftovers of rollbacks. This is the role's part
+//! of the [ledger](super::ledger).
 //!
 //! The agent and the state machine apply the same changes to this record, so they agree on it.
 

@@ -1,4 +1,4 @@
-//! The answers of an external role that an imported deployment session had stored past its stable line.
+//! Holds the answers of an external role that an imported deployment-file session (up to 0.8.0) had stored past its stable line.
 //!
 //! The other roles repeat their work from that line, and may ask something else this time. An answer is therefore held
 //! until the role receives its question again, and a different question withdraws it and all later ones.

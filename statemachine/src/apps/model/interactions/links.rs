@@ -1,4 +1,4 @@
-//! Links: callbacks through which an external role answers one question.
+//! Defines the record of a `ctx.link`: a callback URL through which an external role answers one question.
 //!
 //! A link names its question by the place of that message in its channel. It works whenever that message is the role's open question.
 //! The token depends on the message, so another one never gets the same URL. If a rollback takes the message back, the link waits until

@@ -1,4 +1,4 @@
-//! Limits of steps, and the permits that a session waits for or holds.
+//! Defines the rate and concurrency limits of steps, and the permits to run under them that a session waits for or holds.
 //!
 //! An agent requests a permit for a step's attempt, runs the attempt once a notice grants it, and then releases it. Permits are part of
 //! their session, so they end with it or with its remnant. They also end when the session leaves its agent, unless an attached worker holds the attempt.

@@ -1,4 +1,4 @@
-//! The digests by which a replayed request is compared with the recorded one.
+//! Defines the digests of a call's arguments, and compares those of a replayed call with the recorded ones.
 
 use rekindle_protocol::mutants::Mutant;
 use serde::{Deserialize, Serialize};

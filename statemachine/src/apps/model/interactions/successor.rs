@@ -1,5 +1,5 @@
-//! Stores a start with a signal that has reached a running session, to start a new one if that finishes without reading
-//! the signal.
+//! Stores a request to start and signal a session that was already running, so that a new session can start if that one finishes without
+//! reading the signal.
 
 use std::collections::{BTreeMap, BTreeSet};
 

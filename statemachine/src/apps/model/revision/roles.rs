@@ -1,4 +1,5 @@
-//! The settings of an app's roles, and the protocol source from which a revision is compiled at other sizes.
+//! Defines the settings of an app's roles, such as hosting and standbys, and the protocol source that is kept to compile other family
+//! sizes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

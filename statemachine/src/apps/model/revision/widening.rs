@@ -1,4 +1,4 @@
-//! How many roles a failure restarts.
+//! Decides whether a failure restarts more roles than its recovery line requires, as `widen` and `all-for-one` ask.
 //!
 //! Normally the recovery line decides that, and the session pauses once a role has used up its restart budget. But the fault may be in the
 //! memory of a peer, which then sends what crashes the role. An app with `widen` therefore tries two more recoveries before it pauses: the

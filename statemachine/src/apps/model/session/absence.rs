@@ -1,4 +1,4 @@
-//! What a session stores so that it can continue while one of its services has no workers.
+//! Records which roles of a session are idle and which need a worker, so that it can continue while one of its services has no workers.
 
 use std::collections::BTreeMap;
 

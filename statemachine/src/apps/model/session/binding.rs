@@ -1,4 +1,4 @@
-//! Which attached workers may run a session, beyond what its revision requires.
+//! Defines the restrictions on which attached workers may run a session, beyond those of its revision, such as a chosen version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The stored data of flow control: a session's key, priority and permits, and the parts of them that outlive the
-//! session.
+//! Defines what a session stores for queueing and for rate and concurrency limits: its key, priority and permits, and the parts of them
+//! that outlive the session.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Sessions whose roles run on several agents.
+//! Defines the records of a session whose roles run on several agents: which role runs where, and each agent's permission to run it.
 //!
 //! The session's engine and messages stay on its home agent, which starts worker processes on other agents. A [`Delegation`] permits
 //! that for one such agent.

@@ -1,4 +1,4 @@
-//! The step that an unfinished session is retrying.
+//! Finds the step that an unfinished session is retrying, with its last error and its number of failed attempts.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The feature-dependent rules that hold while a session is on one agent. That agent and the nodes both follow them.
+//! Derives from a feature level the flags for the behavior that a session's agent and the nodes both follow while it is on that agent.
 //!
 //! They derive from the level at which the session was assigned. If the cluster's level rises meanwhile, they change only with the next
 //! assignment.

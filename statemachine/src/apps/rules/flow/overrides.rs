@@ -1,4 +1,4 @@
-//! Changes the values of a limit while its app runs.
+//! Applies an operator's override of a rate or concurrency limit while its app runs.
 //!
 //! An override is stored apart from the revisions, so it outlasts releases. Each value of a bucket comes from the override of its key, else
 //! from that of all keys, else from the declaration.

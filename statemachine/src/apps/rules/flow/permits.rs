@@ -1,4 +1,5 @@
-//! Moves a session's permits through the queues of their limits, and grants those that have reserved them all.
+//! Moves a session's requests to run steps (*permits*) through the queues of their rate and concurrency limits, and grants those that have
+//! reserved all their limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A terminated session keeps its key and its permits while its steps may still run. The record that holds them is its *remnant*.
+//! Keeps a terminated session's concurrency key and step permits reserved, in a record called its *remnant*, while its steps may still run.
 //!
 //! Termination finishes a session at once, and its agents learn of that later. The remnant lasts until each of them has confirmed that no
 //! code of the session runs, or has lost its lease.

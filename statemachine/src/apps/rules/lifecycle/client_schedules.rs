@@ -1,4 +1,4 @@
-//! Sets and deletes the schedules of clients.
+//! Sets and deletes the schedules that clients define, as opposed to those that an app's code declares.
 
 use std::sync::Arc;
 

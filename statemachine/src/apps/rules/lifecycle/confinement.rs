@@ -1,4 +1,4 @@
-//! Checks the resource limits and secrets of roles. The state holds only where a secret is, and never its value.
+//! Validates the resource limits and secrets that roles declare. The state holds only where a secret is, and never its value.
 
 use crate::apps::model::{Hosting, RevisionSpec, RoleSettings, limits};
 use crate::cluster::workers::{ProcessLimits, Secret};

@@ -1,4 +1,4 @@
-//! Starts the session that continues a stored deployment session, and later delivers that session's answers.
+//! Starts the app session that continues a deployment-file session (up to 0.8.0), and later delivers its external roles' stored answers.
 
 use std::collections::VecDeque;
 

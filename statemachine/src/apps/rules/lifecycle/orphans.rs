@@ -1,4 +1,4 @@
-//! Reports the effects that the end of a session leaves unaccounted for.
+//! Lists as orphaned steps the effects that a finishing session leaves behind: uncompensated leftovers, and steps with an unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 

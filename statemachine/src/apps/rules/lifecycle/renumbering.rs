@@ -1,4 +1,4 @@
-//! Gives a session that has not run the role ids of another protocol or size.
+//! Rewrites the role ids in a session that has not run yet, when it moves to another protocol or to other family sizes.
 //!
 //! The patterns name every field, so that a new one has to be considered here. An ignored field names no role, or is empty until an agent
 //! has the session.

@@ -1,4 +1,4 @@
-//! Rejects settings for standbys, voting, planned restarts and dependencies that cannot work.
+//! Validates the `standby`, `replicas`, `restart_every`, `restart_above` and `relies_on` settings of an app's roles.
 
 use std::collections::BTreeSet;
 

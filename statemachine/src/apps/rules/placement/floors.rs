@@ -1,4 +1,4 @@
-//! Keeps older code from a role that has taken a patch before its checkpoint.
+//! Prevents older code from running a role that has taken a *patch*, a marked change in its code, before its checkpoint.
 //!
 //! A replay begins at the checkpoint, so neither a trial nor a comparison would notice that older code lacks the patch. That code would
 //! then skip or repeat the steps that the patch has moved. Only an operator's upgrade lifts the restriction.

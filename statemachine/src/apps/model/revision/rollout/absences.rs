@@ -1,4 +1,4 @@
-//! Remembers what each version of a service can run, so that sessions and releases can do without its workers for a while.
+//! Remembers which roles each version of a service can run, so that sessions and releases can proceed while its workers are away.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
