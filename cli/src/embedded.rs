@@ -1,4 +1,4 @@
-//! Files of the repository that are embedded in the binary. `build.rs` lists them.
+//! Embeds files of the repository in the binary, such as the SDKs' sources and the project templates. `build.rs` lists them.
 
 use rekindle_agent::python::Files;
 

@@ -1,4 +1,4 @@
-//! The credentials that this process presents, and those that nodes and agents accept.
+//! Loads the credentials that this process presents, and those that nodes and agents accept: secrets, tokens and TLS certificates.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `rekindle protocol …`
+//! Dispatches the subcommands of `rekindle protocol`, such as `check`, `graph` and `codegen`, and reads Scribble files for them.
 
 mod analyze;
 mod app_file;

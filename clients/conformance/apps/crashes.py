@@ -1,4 +1,4 @@
-"""A pool with `crash` branches in Python.
+"""A test app in which members of a pool crash, and the `crash` branches of the protocol handle their loss.
 
 One member survives.
 """

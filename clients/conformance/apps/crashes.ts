@@ -1,4 +1,4 @@
-/** A pool with `crash` branches in TypeScript. See `apps/crashes.py`. */
+/** A test app in which members of a pool crash, and the `crash` branches of the protocol handle their loss. See `apps/crashes.py`. */
 
 import { App, type Context } from "rekindle";
 

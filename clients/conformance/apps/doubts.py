@@ -1,4 +1,4 @@
-"""Steps that act and do not succeed.
+"""Test workflows whose steps have their effect, but then fail, hang or time out.
 
 It adds the workflows `doubting` and `wavering`, of which the second is nondeterministic. `value` has two scripts, and
 the number of runs of a compensation that fail. A word is `crash`, `save`, `fail`, or `STEP:ENDING,ENDING` with a step

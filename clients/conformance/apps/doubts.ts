@@ -1,4 +1,4 @@
-/** Steps that act and do not succeed. See `apps/doubts.py`. */
+/** Test workflows whose steps have their effect, but then fail, hang or time out. See `apps/doubts.py`. */
 
 import { setTimeout } from "node:timers/promises";
 

@@ -1,4 +1,4 @@
-"""A deterministic role whose script is edited at its first crash.
+"""Test workflows whose deterministic role makes other calls after its first crash, as if its code had been edited.
 
 It adds the deterministic workflows `edited` and `strict`, which report a changed argument and pause for it. Their
 second script stands for new code, or for a branch on a hidden value. In TypeScript and Rust, `unguarded` sleeps before

@@ -1,4 +1,4 @@
-"""Families, runtime-taken branches and child sessions in Python.
+"""A test app for role families, child sessions, and the branches that the runtime takes, such as `on failure`.
 
 It has a multicast, a pool with an `on failure` branch, a deadline and two child sessions.
 """

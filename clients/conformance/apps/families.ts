@@ -1,4 +1,4 @@
-/** Families, runtime-taken branches and child sessions in TypeScript. See `apps/families.py`. */
+/** A test app for role families, child sessions, and the branches that the runtime takes, such as `on failure`. See `apps/families.py`. */
 
 import { App, type Context, type Failure, SessionFailed } from "rekindle";
 

@@ -1,4 +1,4 @@
-"""The input of a conformance session, and its side effects.
+"""Defines the input of every conformance test session, with helpers that record side effects and inject crashes.
 
 Every role takes the input `{"scenario", "directory", "crash", "value"}`. The apps' comments use these terms:
 

@@ -1,4 +1,4 @@
-/** The input of a conformance session, and its side effects. */
+/** Defines the input of every conformance test session, with helpers that record side effects and inject crashes. */
 
 import { appendFileSync, existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-"""UUIDs and idempotency keys through rollbacks.
+"""Test workflows that show which UUIDs and idempotency keys a role gets after a rollback.
 
 It adds words to those of `ledger.py`: `draw` makes the UUID that the following steps get, and `wait` waits for the
 signal `go`. `rent` is a reversible step that does not read its idempotency key, and `insist` pauses the session if it

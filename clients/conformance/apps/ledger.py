@@ -1,4 +1,4 @@
-"""A role that acts differently after its crash.
+"""Test workflows whose role calls other steps after its crash, and records each effect with its idempotency key.
 
 The nondeterministic workflows `pausing` and `reporting` run it. `value` has two scripts: one for the role's first
 start, and one for any later start without a checkpoint. Every step, lookup and compensation records its word and its

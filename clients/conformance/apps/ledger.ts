@@ -1,4 +1,4 @@
-/** A role that acts differently after its crash. See `apps/ledger.py`. */
+/** Test workflows whose role calls other steps after its crash, and records each effect with its idempotency key. See `apps/ledger.py`. */
 
 import { type Attempt, type Context, NotExecuted, idempotencyKey, step } from "rekindle";
 

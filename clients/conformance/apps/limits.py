@@ -1,4 +1,4 @@
-"""Flow control in Python.
+"""A test app for flow control: concurrency limits on sessions and steps, and priorities.
 
 It runs one session at a time per key, and one step at a time per directory. The first letter of a child's name is its
 key, and a final `!` gives it priority 1.

@@ -1,4 +1,4 @@
-/** Flow control in TypeScript. See `apps/limits.py`. */
+/** A test app for flow control: concurrency limits on sessions and steps, and priorities. See `apps/limits.py`. */
 
 import { App, type Attempt, type Context } from "rekindle";
 

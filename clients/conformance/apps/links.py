@@ -1,4 +1,4 @@
-"""`ask`, `messages` and `link` in Python."""
+"""A test app for the messaging calls `ask`, `messages` and `link` of a role's context."""
 
 import rekindle
 

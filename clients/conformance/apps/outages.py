@@ -1,4 +1,4 @@
-"""Orders whose steps outlast a fault.
+"""A test app whose order steps keep running while servers restart or connections fail.
 
 It runs on attached workers of each SDK; in Rust it is part of `served.rs`. An order is one step, which waits for a
 file. `test_outages.py` meanwhile restarts servers, and resets, slows or partitions connections. `OUTAGE_ORDERS=500`

@@ -1,4 +1,4 @@
-/** Orders whose steps outlast a fault. See `apps/outages.py`. */
+/** A test app whose order steps keep running while servers restart or connections fail. See `apps/outages.py`. */
 
 import { appendFileSync, existsSync, readFileSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";

@@ -1,4 +1,4 @@
-"""Steps that name their retry delay, and children that get their parent's priority.
+"""Test workflows whose steps choose their own retry delay, and whose children inherit their parent's priority.
 
 Here, the step of `throttled` asks for each delay in `value` once, in milliseconds. The scenario `policy` gives it two
 attempts. `heir` and `plain` return the priorities of their descendants; only `plain` does not inherit them.

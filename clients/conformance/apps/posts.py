@@ -1,4 +1,4 @@
-"""Signals between sessions, and heartbeats."""
+"""A test app for signals that one session sends to another, and for the heartbeats of steps."""
 
 import asyncio
 import os

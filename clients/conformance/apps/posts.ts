@@ -1,4 +1,4 @@
-/** Signals between sessions, and heartbeats. See `apps/posts.py`. */
+/** A test app for signals that one session sends to another, and for the heartbeats of steps. See `apps/posts.py`. */
 
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-"""The scenarios in Python.
+"""Implements in Python, and specifies, the test scenarios that every SDK must pass, such as messages, steps, retries and timers.
 
 In `scenarios-LANGUAGE`, `main` plays the function that `scenario` names. `left` and `right` pass each payload on, and
 `person` is external.

@@ -1,4 +1,4 @@
-/** The scenarios in TypeScript. scenarios.py specifies each. */
+/** Implements the test scenarios that every SDK must pass, such as messages, steps and timers. scenarios.py specifies each. */
 
 import { App, type Attempt, type Context, OutcomeUnknown, StepTimeout, TerminalError, Timeout } from "rekindle";
 

@@ -1,4 +1,4 @@
-"""Stops.
+"""Test workflows that are stopped, as by a cancellation, during a sleep, a step or their cleanup.
 
 The workflow `play` reserves a seat, whose compensation names the recorded argument, and then plays a scenario. The test
 cancels it at the effect `waiting`. The step `unlock` waits for the file `open`, and fails once. In each scenario, the

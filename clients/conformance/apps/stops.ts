@@ -1,4 +1,4 @@
-/** Stops. See `apps/stops.py`. */
+/** Test workflows that are stopped, as by a cancellation, during a sleep, a step or their cleanup. See `apps/stops.py`. */
 
 import { setTimeout } from "node:timers/promises";
 

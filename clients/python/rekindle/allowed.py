@@ -1,4 +1,4 @@
-"""The result of `ctx.allowed`."""
+"""Defines the result of `ctx.allowed`: the messages that the protocol lets a role send now, with their payload types."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The declaration of an app: its protocol, roles and schedules."""
+"""Defines the `App` class on which a program declares its protocol, roles and schedules. `serving/app.py` extends it to run them."""
 
 from __future__ import annotations
 

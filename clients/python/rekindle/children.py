@@ -1,4 +1,4 @@
-"""Sessions that a role starts."""
+"""Requests the child sessions that a role starts, and defines `Child`, the handle by which it awaits, signals or cancels one."""
 
 from __future__ import annotations
 

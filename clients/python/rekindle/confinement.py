@@ -1,4 +1,4 @@
-"""The resource limits and secrets of a role's processes, as the manifest holds them."""
+"""Converts the resource limits and secrets that `App.role` declares for a role's processes to fields of the app's manifest."""
 
 from __future__ import annotations
 

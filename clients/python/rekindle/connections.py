@@ -1,4 +1,4 @@
-"""Lets a class say which of its attributes describe a connection."""
+"""Implements `connection_state`, which marks attributes such as a login token, so that a replay neither restores nor compares them."""
 
 from __future__ import annotations
 

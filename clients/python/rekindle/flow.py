@@ -1,4 +1,4 @@
-"""Flow control: the keys and priorities of sessions, and the limits of steps."""
+"""Validates and encodes flow control options: the keys and priorities of sessions, and the limits, heartbeats and hedging of steps."""
 
 from __future__ import annotations
 

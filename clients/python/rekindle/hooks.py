@@ -1,4 +1,4 @@
-"""Functions that run before or around the code of roles and steps."""
+"""Keeps the app's hooks, which run before or around roles and steps, and defines `Recovery` and `Current`, which describe a run."""
 
 from __future__ import annotations
 

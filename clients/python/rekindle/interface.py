@@ -1,4 +1,4 @@
-"""The schemas that `rekindle deploy` stores with a revision, from which `rekindle mcp` builds its tools."""
+"""Builds the JSON schemas that `rekindle deploy` stores with an app's revision, from which `rekindle mcp` makes its tools."""
 
 from __future__ import annotations
 

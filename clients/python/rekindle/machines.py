@@ -1,4 +1,4 @@
-"""The state machine of each role, as the `rekindle` binary projects it from the protocol."""
+"""Finds the `rekindle` binary, and has it derive each role's state machine from the protocol: what the role may send or receive."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A received message."""
+"""Defines `Message`, which a role receives, the payload of an `on failure` branch, and helpers for names such as `trainer[3]`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The keywords that one declaration passes on to another, so that a type checker finds a misspelt one."""
+"""Declares the types of the keywords that `App.workflow` and similar calls pass on, so that a type checker finds a misspelt one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The limits that a step names, each with its key and its cost."""
+"""Defines `Permit`, by which a step names a concurrency or rate limit with its key and cost, and encodes permits for the agent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The `preload` option of an app: the libraries that the template of its workers imports."""
+"""Validates an app's `preload` option: the libraries that are imported once, in the template process from which its workers fork."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The settings of a role's standbys, copies and planned restarts, as the manifest holds them."""
+"""Converts the options of `App.role` for standbys, copies and planned restarts to fields of the app's manifest."""
 
 from __future__ import annotations
 

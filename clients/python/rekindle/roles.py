@@ -1,4 +1,4 @@
-"""The code of a role, and what its signature declares."""
+"""Defines `Role`, which holds a role's function and reads the types of its input and result from the signature."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The calls with which a role and clients talk to each other outside the protocol."""
+"""Implements `ctx.signal`, `request`, `callback`, `publish` and `label`, by which a role and clients talk outside the protocol."""
 
 from __future__ import annotations
 

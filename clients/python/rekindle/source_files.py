@@ -1,4 +1,4 @@
-"""Which modules are the app's, and their text as this process loaded it. A release may replace a file meanwhile."""
+"""Tells the app's modules from libraries, and keeps their source as this process loaded it, since a release may replace a file."""
 
 from __future__ import annotations
 

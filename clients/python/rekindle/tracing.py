@@ -1,4 +1,4 @@
-"""W3C trace context. OpenTelemetry is used only in a process that has imported it."""
+"""Reads the W3C trace context headers of the current span. OpenTelemetry is used only in a process that has imported it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The runtime of the modules that `python -m rekindle codegen` generates."""
+"""Defines the base classes of the typed protocol states in the modules that `python -m rekindle codegen` generates."""
 
 from __future__ import annotations
 

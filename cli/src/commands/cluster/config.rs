@@ -1,4 +1,4 @@
-//! `rekindle node config` and `rekindle agent config`: what a process would run with.
+//! Prints the output of `rekindle node config` and `rekindle agent config`: each setting that the process would run with, and its source.
 
 use anyhow::Result;
 use rekindle_console::terminal::output::{Output, tabulate};

@@ -1,4 +1,4 @@
-//! `rekindle cluster key …`, and the keys in `rekindle cluster status`.
+//! Implements `rekindle cluster key create` and `rotate` for encryption at rest, and the table of keys in `rekindle cluster status`.
 
 use anyhow::{Context, Result};
 use rekindle_console::terminal::output::{Output, shown, tabulate};

@@ -1,4 +1,4 @@
-//! `rekindle cluster level`
+//! Implements `rekindle cluster level`, which raises the cluster's feature level, or shows it with the reasons why it cannot rise yet.
 
 use anyhow::Result;
 use rekindle_console::terminal::output::Output;

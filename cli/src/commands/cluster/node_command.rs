@@ -1,4 +1,4 @@
-//! The `node start` commands that `cluster add`, `replace` and `snapshot restore` print. They run as printed.
+//! Builds the `node start` command lines that `cluster add`, `replace` and `snapshot restore` print. They run as printed.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

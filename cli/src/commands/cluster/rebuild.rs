@@ -1,4 +1,4 @@
-//! `rekindle cluster rebuild`
+//! Implements `rekindle cluster rebuild`, which makes a new cluster from the data of a surviving node after the quorum is lost.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `rekindle cluster rotate-secret …`
+//! Implements `rekindle cluster rotate-secret`: `begin` adds a new secret to the cluster's secret file, and `finish` removes the old one.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! `rekindle cluster snapshot …`
+//! Implements `rekindle cluster snapshot save`, `verify` and `restore`, for backups of the cluster's state and its large checkpoints.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! `rekindle cluster token …`
+//! Implements `rekindle cluster token create`, `list` and `revoke`, which manage the access tokens of clients and workers.
 
 use std::fs;
 use std::path::Path;

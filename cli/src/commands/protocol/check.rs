@@ -1,4 +1,4 @@
-//! `rekindle protocol check`, and `explain` for its codes.
+//! Implements `rekindle protocol check`, which validates protocols, and `protocol explain`, which describes a diagnostic's code.
 
 mod runtime;
 

@@ -1,4 +1,4 @@
-//! `rekindle protocol codegen`: an API for the workers of a role, for type checkers.
+//! Implements `rekindle protocol codegen`, which generates a typed API for a role, so that a type checker finds protocol violations.
 
 use std::path::{Component, Path, PathBuf};
 

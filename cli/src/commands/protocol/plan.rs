@@ -1,4 +1,4 @@
-//! `rekindle protocol plan`: the recovery line of a run that a file describes.
+//! Implements `rekindle protocol plan`, which reads the description of a run from a file and prints that run's recovery line.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A deterministic role whose script is edited at its first crash. See `apps/edits.py`.
+//! Test workflows whose deterministic role makes other calls after its first crash, as if its code had been edited. See `apps/edits.py`.
 
 use std::collections::{BTreeMap, HashSet};
 use std::future::{Ready, ready};

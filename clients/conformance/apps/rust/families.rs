@@ -1,4 +1,4 @@
-//! Families, `on failure`, `after` and `crash` branches, and child sessions in Rust. See `apps/families.py`.
+//! A test app for role families, child sessions, and the branches that the runtime takes, such as `on failure`. See `apps/families.py`.
 
 use std::process::ExitCode;
 

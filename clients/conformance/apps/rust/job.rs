@@ -1,4 +1,4 @@
-//! The input of a conformance session, and its side effects.
+//! Defines the input of every conformance test session, with helpers that record side effects and inject crashes.
 
 use std::fs::File;
 use std::io::Write;

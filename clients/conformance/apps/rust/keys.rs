@@ -1,4 +1,4 @@
-//! UUIDs and idempotency keys through rollbacks. See `apps/keys.py`.
+//! Test workflows that show which UUIDs and idempotency keys a role gets after a rollback. See `apps/keys.py`.
 
 use rekindle_sdk::{App, Context, OnOrphan, Result, Retry, RoleSettings, idempotency_key};
 

@@ -1,4 +1,4 @@
-//! A role that acts differently after its crash. See `apps/ledger.py`.
+//! Test workflows whose role calls other steps after its crash, and records each effect with its idempotency key. See `apps/ledger.py`.
 
 use std::future::{Ready, ready};
 use std::time::Duration;

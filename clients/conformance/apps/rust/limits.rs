@@ -1,4 +1,4 @@
-//! Flow control in Rust. See `apps/limits.py`.
+//! A test app for flow control: concurrency limits on sessions and steps, and priorities. See `apps/limits.py`.
 
 use std::process::ExitCode;
 use std::time::Duration;

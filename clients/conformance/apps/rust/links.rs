@@ -1,4 +1,4 @@
-//! `ask`, `messages` and `link`. See `apps/links.py`.
+//! A test app for the messaging calls `ask`, `messages` and `link` of a role's context. See `apps/links.py`.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Orders whose steps outlast a fault. See `apps/outages.py`.
+//! A test app whose order steps keep running while servers restart or connections fail. See `apps/outages.py`.
 
 use std::fs::{self, File};
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Steps that name their retry delay, and children that get their parent's priority. See `apps/pacing.py`.
+//! Test workflows whose steps choose their own retry delay, and whose children inherit their parent's priority. See `apps/pacing.py`.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! The scenarios that every SDK has.
+//! Implements the test scenarios that every SDK must pass, such as messages, steps, retries and timers.
 
 use std::future::ready;
 use std::time::Duration;

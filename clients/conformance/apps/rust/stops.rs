@@ -1,4 +1,4 @@
-//! Stops and dropped futures. See `apps/stops.py`.
+//! Test workflows that are stopped, as by a cancellation, during a sleep, a step or their cleanup. See `apps/stops.py`.
 
 use std::process::ExitCode;
 use std::time::Duration;

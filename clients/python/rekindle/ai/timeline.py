@@ -1,4 +1,4 @@
-"""Describes model calls for the session's timeline, in the JSON previews of worker protocol 2."""
+"""Summarizes the prompts and replies of model calls for the session's timeline, as the JSON previews of worker protocol 2."""
 
 from __future__ import annotations
 

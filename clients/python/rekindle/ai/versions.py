@@ -1,4 +1,4 @@
-"""The versions of the frameworks whose private APIs the integrations are tested with."""
+"""Checks that an installed AI framework has a version that its integration is tested with, because those use private APIs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The state that the blocking and the asyncio form of a client or handle have in common."""
+"""Defines the base classes that the blocking and the asyncio clients share, and likewise their session handles."""
 
 from __future__ import annotations
 

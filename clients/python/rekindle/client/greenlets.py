@@ -1,4 +1,4 @@
-"""Under gevent, threads are greenlets. A client can work with that, but the event loop of a worker's roles cannot."""
+"""Adapts the client to gevent, whose threads are greenlets, and refuses to run a worker there: the roles' event loop cannot work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compares the input of a start with that of an earlier one, where the cluster cannot."""
+"""Checks whether a request to start a session has the same input as an earlier one, where the cluster cannot compare them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The result of an asyncio call that has many items."""
+"""Defines `Items`, the result of an asyncio client call with many items: iterate with `async for`, or await it for a list."""
 
 from __future__ import annotations
 

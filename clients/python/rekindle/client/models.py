@@ -1,4 +1,4 @@
-"""What the cluster reports about sessions."""
+"""Defines the classes in which a client returns what the cluster reports about sessions: status, steps, recoveries and log lines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Encodes repairs, what an operator adds to a rewind, and resolutions."""
+"""Builds the requests by which an operator repairs or resolves a session's steps, and adds a repair's options to a rewind."""
 
 from __future__ import annotations
 

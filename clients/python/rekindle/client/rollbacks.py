@@ -1,4 +1,4 @@
-"""Rollbacks as the cluster reports them, and the requests for rewinds and forks."""
+"""Defines the classes for rollbacks as the cluster reports them, and builds the requests that rewind or fork a session."""
 
 from __future__ import annotations
 

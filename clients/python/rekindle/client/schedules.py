@@ -1,4 +1,4 @@
-"""The schedules that a client sets. Like the clients, the blocking and the asyncio API share these methods."""
+"""Implements `client.schedules`, which sets, lists, pauses and triggers schedules. The blocking and the asyncio API share it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where the cluster is and how to authenticate, from arguments or the environment variables of the CLI."""
+"""Resolves the cluster's endpoints and the client's credentials, from arguments or the environment variables of the CLI."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The requests and responses that the exceptions of httpx, httpx2, requests and aiohttp carry.
+"""Records and rebuilds the HTTP requests and responses that the exceptions of httpx, httpx2, requests and aiohttp carry.
 
 A role decides by `error.response.status_code`, so these are recorded although they do not come back equal. A request's
 headers, body, query and user, and a response's cookies, are left out because they may hold credentials.

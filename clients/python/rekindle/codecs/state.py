@@ -1,4 +1,4 @@
-"""Reads and writes what an object stores, for all that compares or watches values. It never evaluates a property."""
+"""Reads and writes an object's stored attributes, for the code that compares or watches values. It never evaluates a property."""
 
 from __future__ import annotations
 

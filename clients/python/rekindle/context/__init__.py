@@ -1,4 +1,4 @@
-"""The calls that a role makes. Each module has those of one topic."""
+"""Assembles `Context`, the `ctx` through which a role sends messages, runs steps and waits. Each module has the methods of one topic."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Saving a role's state."""
+"""Implements `ctx.checkpoint`, which saves a role's state so that it resumes there after a crash."""
 
 from __future__ import annotations
 

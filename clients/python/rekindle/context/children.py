@@ -1,4 +1,4 @@
-"""Starting child sessions."""
+"""Implements `ctx.call` and `ctx.start`, which start child sessions."""
 
 from __future__ import annotations
 

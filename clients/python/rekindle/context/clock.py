@@ -1,4 +1,4 @@
-"""Time and randomness that are the same on replay."""
+"""Implements `ctx.sleep`, `now`, `random` and `uuid`: time and randomness that are the same on replay."""
 
 from __future__ import annotations
 

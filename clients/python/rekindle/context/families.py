@@ -1,4 +1,4 @@
-"""The calls that concern a family of roles."""
+"""Implements `ctx.gather`, `dispatch`, `size` and the other calls for a family: numbered copies of a role, such as `trainer[3]`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sending and receiving messages."""
+"""Implements the methods of `Context` that send and receive messages between roles, such as `send`, `receive` and `messages`."""
 
 from __future__ import annotations
 

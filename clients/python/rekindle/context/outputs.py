@@ -1,4 +1,4 @@
-"""Emitting outputs and streams."""
+"""Implements `ctx.output` and `ctx.stream`, which emit final and provisional values to a session's clients."""
 
 from __future__ import annotations
 

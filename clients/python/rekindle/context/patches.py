@@ -1,4 +1,4 @@
-"""Changing code under running sessions.
+"""Implements `ctx.patched`, which chooses between old and new code, so that an app can change under running sessions.
 
 `patched` is answered in the SDK, from the agent's account of what is recorded. A request would let other tasks run, so
 adding a patch would reorder their timers and messages. The marker is a memo and not an event, so a patch can be

@@ -1,4 +1,4 @@
-"""Running side effects."""
+"""Implements `ctx.step`, which runs a side effect and records its outcome, and `send_signal`, `cancel_child` and `cleanup`."""
 
 from __future__ import annotations
 

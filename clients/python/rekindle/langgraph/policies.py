@@ -1,4 +1,4 @@
-"""LangGraph's policies for retries, timeouts and caching. Its loop would apply them again in each replay."""
+"""Applies LangGraph's policies for retries, timeouts and caching durably. LangGraph's own loop would apply them again in each replay."""
 
 from __future__ import annotations
 

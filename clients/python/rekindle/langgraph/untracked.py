@@ -1,4 +1,4 @@
-"""The values of `UntrackedValue` channels that cannot be recorded, such as connections."""
+"""Keeps the unrecordable values of `UntrackedValue` channels, such as connections, out of the journal. Using a lost one raises."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads attributes, without running a property or another descriptor."""
+"""Evaluates attribute reads in the role code that `rekindle check` analyzes, without running a property or another descriptor."""
 
 from __future__ import annotations
 

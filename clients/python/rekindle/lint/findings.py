@@ -1,4 +1,4 @@
-"""What the lint reports."""
+"""Defines what `rekindle check` reports: a mistake in a role's code, or the reason why it could not be followed, with its position."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Iterates over values, for `for` statements and comprehensions."""
+"""Follows the `for` statements and comprehensions in the role code that `rekindle check` analyzes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tries all orders of a role's tasks.
+"""Explores all orders in which a role's asyncio tasks can send and receive, so that `rekindle check` finds violations and deadlocks.
 
 Starting a task only records its script. The scripts run when the role itself sends, receives, waits for them or
 returns, and each state that they can reach becomes a path. One order that fits the protocol is therefore enough.

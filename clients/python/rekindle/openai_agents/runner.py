@@ -1,4 +1,4 @@
-"""The SDK's `Runner`, for roles."""
+"""Defines a replacement for the OpenAI Agents SDK's `Runner` that runs model calls and tools as steps inside a session."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Records the usage that a tool adds to its run."""
+"""Records the model usage, such as tokens, that a tool adds to its agent's run, so that a replay can restore it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Replaces the functions of the SDK's objects in place."""
+"""Replaces functions of the OpenAI Agents SDK's objects in place, with wrappers that call a durable version during a durable run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The capability that makes an agent durable."""
+"""Defines `Durability`, the Pydantic AI capability that runs an agent's model requests, tools and MCP calls as steps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The role's protocol as the tools of an agent."""
+"""Offers the messages that the role's protocol lets it send as tools to a Pydantic AI agent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The waits of `HandleDeferredToolCalls` and `wait_for_external_event`."""
+"""Implements the waits of Pydantic AI's `HandleDeferredToolCalls` and `wait_for_external_event` as waits for a session's signal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The attempts that a worker has begun, over all its connections, until the cluster has recorded them."""
+"""Tracks the step attempts that an attached worker has begun, over all its connections, until the cluster has recorded them."""
 
 from __future__ import annotations
 

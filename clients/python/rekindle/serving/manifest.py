@@ -1,4 +1,4 @@
-"""Describes an app for a cluster that gets none of its code."""
+"""Builds the deploy request by which an attached worker describes its app to a cluster that gets none of its code."""
 
 from __future__ import annotations
 

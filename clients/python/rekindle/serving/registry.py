@@ -1,4 +1,4 @@
-"""An attached worker's calls to the nodes."""
+"""Makes an attached worker's calls to the nodes, which register its app and look up the addresses of the agents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The context manager that `App.serve` returns."""
+"""Defines `Serving`, the context manager that `App.serve` returns. It runs an attached worker for the duration of its block."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The two calls that relaying and pruning make, through either kind of client."""
+"""Starts and looks up sessions for the outbox relay and for pruning, through either a blocking or an asyncio client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The role and search path of a PostgreSQL connection. A step's function may change them, as for a tenant."""
+"""Remembers and restores the database role and search path of a PostgreSQL connection, which a step may change, as for a tenant."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The row of a transactional step: inserted before its work, and completed with its result.
+"""Writes the row that makes a transactional step commit only once: it is inserted before the work, and completed with the result.
 
 Two executions of a step meet at the row's primary key. The second waits for the first, and then finds its result.
 """

@@ -1,4 +1,4 @@
-"""What an application notes on an ORM session for its `after_commit` listeners, such as `session.info["jobs"]`.
+"""Copies and merges what an application notes on an ORM session for its `after_commit` listeners, such as `session.info["jobs"]`.
 
 A listener usually consumes the notes of its commit. While listeners wait for the step's commit, the application may replace
 or remove notes that no listener has seen, so each commit keeps a copy.

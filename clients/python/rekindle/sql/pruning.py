@@ -1,4 +1,4 @@
-"""Deletes the rows that no repeat can need. Age alone does not show that: a session may be paused for months."""
+"""Deletes step keys and sent outbox rows that no repeat can need. Age alone does not show that: a session may be paused for months."""
 
 from __future__ import annotations
 

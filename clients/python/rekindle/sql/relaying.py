@@ -1,4 +1,4 @@
-"""Empties the outbox: continuously in the background, or once."""
+"""Implements `relay` and `flush`, which start the sessions that wait in the outbox table: continuously in the background, or once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The two tables in the app's database. Times are milliseconds since 1970."""
+"""Defines and creates the tables `rekindle_steps` and `rekindle_outbox` in the app's database. Times are milliseconds since 1970."""
 
 from __future__ import annotations
 

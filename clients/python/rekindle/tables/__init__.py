@@ -1,1 +1,1 @@
-"""The files and tables that a map reads and writes."""
+"""Reads and writes the CSV files, data frames and output files of `App.map` and `rekindle.read_csv`."""

@@ -1,4 +1,4 @@
-"""The columns that the annotation of a row asks for."""
+"""Derives the expected columns of a CSV file from the type annotation of a row, such as a dataclass or a pydantic model."""
 
 from __future__ import annotations
 

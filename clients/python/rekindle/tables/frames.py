@@ -1,4 +1,4 @@
-"""Data frames as the items or results of a map."""
+"""Converts a pandas or polars data frame to a dict for each row, when it is the items or a result of `App.map`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`rekindle.read_csv`."""
+"""Implements `rekindle.read_csv`, which reads the rows of a CSV file one at a time and converts their cells."""
 
 from __future__ import annotations
 

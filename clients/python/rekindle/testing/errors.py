@@ -1,4 +1,4 @@
-"""The faults that a test finds."""
+"""Defines the exceptions for the faults that a test finds in an app: protocol violations, nondeterminism and deadlocks."""
 
 from __future__ import annotations
 

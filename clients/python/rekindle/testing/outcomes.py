@@ -1,4 +1,4 @@
-"""How each run of a test has ended, and the test's own check of that."""
+"""Decodes how each simulated run of a test has ended, and calls the test's own check function on that outcome."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The description of one simulated session."""
+"""Defines the description of a simulated session: its apps, the signals that the test sends, and the crashes to inject."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The options and the report of a test."""
+"""Implements `testing.run` and `simulate`, with their options and report. They run a session, then repeat it with injected crashes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-//! The analysis of a protocol that runs only as an app: the worst case of each crash.
+//! Prints `rekindle protocol analyze` for a protocol that runs only as an app: the roles that each role's crash may roll back at worst.
 
 use anyhow::Result;
 use rekindle_console::terminal::output::{Output, tabulate};

@@ -1,4 +1,4 @@
-//! The runtime's verdict on protocols that Scribble's rules reject.
+//! Finds out whether an app could still run a protocol that `rekindle protocol check` rejects by Scribble's stricter rules.
 
 use rekindle_console::protocols;
 use rekindle_protocol::check::Accepted;

@@ -1,4 +1,4 @@
-"""How one type is converted to values that the encodings support."""
+"""Defines `Codec`, which converts one custom type to values that the SDK's encodings support, and back."""
 
 from __future__ import annotations
 

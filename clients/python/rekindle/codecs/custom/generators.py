@@ -1,4 +1,4 @@
-"""numpy's random generators. A restored one continues with the same numbers, and spawns the same children."""
+"""Encodes and restores numpy's random generators. A restored one continues with the same numbers, and spawns the same children."""
 
 from __future__ import annotations
 

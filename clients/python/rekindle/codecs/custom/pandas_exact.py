@@ -1,4 +1,4 @@
-"""pandas values with their dtypes and indexes. Numeric columns travel as arrays, and pyarrow is not needed."""
+"""Encodes and restores pandas values with their dtypes and indexes. Numeric columns travel as arrays, and pyarrow is not needed."""
 
 from __future__ import annotations
 

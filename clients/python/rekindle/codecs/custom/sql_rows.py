@@ -1,4 +1,4 @@
-"""The rows that SQLAlchemy returns. A restored one has its values and the names of its columns."""
+"""Encodes and restores the rows that SQLAlchemy returns. A restored one has its values and the names of its columns."""
 
 from __future__ import annotations
 

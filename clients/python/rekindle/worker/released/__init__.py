@@ -1,1 +1,1 @@
-"""What only the journals of earlier releases need. These modules are frozen."""
+"""Holds the code that is needed only to replay journals that earlier releases wrote. These modules are frozen."""

@@ -1,4 +1,5 @@
-"""How a step's changes to an object were recorded in editions 1 and 2. Journals store positions in these attributes.
+"""Keeps the rules by which a step's changes to an object were recorded in editions 1 and 2, which only journals from releases
+up to 0.8.0 use. Those journals store positions in these attributes.
 
 It sees neither the slots of a plain class nor the private attributes of a model. It repeats a step's changes to the
 public attributes of an object with a connection all or not at all, and leaves the private ones alone, unless the object has only locks.
