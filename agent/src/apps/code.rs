@@ -19,6 +19,7 @@ use rekindle_files::Links;
 use rekindle_keeper::lookup::SearchPath;
 use rekindle_launch::WORKING_DIRECTORY_FILE;
 use rekindle_launch::cache::{Cache, Entry};
+use rekindle_launch::json_lines::MARK_VARIABLE;
 use rekindle_launch::python::{self, Dependencies, Interpreter, Project, Variables};
 use rekindle_processes::log::{LogSink, WorkerLog};
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
@@ -195,7 +196,10 @@ impl CodeDir {
             (Code::Stored(reference), None) => reference.hash.into(),
         };
         let (cache, digest) = (self.store.cache()?, hash.to_hex()[..32].to_owned());
-        let name = (&*format!("bundles-{}", self.spec.app), digest.as_str());
+        // The releases in one group share the files that their workers write.
+        let source = self.spec.environment.get(MARK_VARIABLE).filter(|mark| *mark != "1");
+        let source = source.map_or_default(|path| format!("@{:.16}", blake3::hash(path.as_bytes()).to_hex()));
+        let name = (&*format!("bundles-{}{source}", self.spec.app), digest.as_str());
         let entry = cache.entry(name, archive::is_intact, |path, _| archive::unpack(self.bundle()?.as_ref(), path));
         let entry = entry.map_err(|error| io::Error::other(format!("its code bundle cannot be unpacked: {error}")))?;
         let shadowed = written::adopt(entry.path()).map_err(|error| {

@@ -6,14 +6,12 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use rekindle_launch::json_lines::MARK_VARIABLE;
 use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::ids::SessionId;
 
 use super::app_file::AppFile;
 use crate::deployment::DeploymentFile;
-
-/// Marks the revisions of deployment files.
-pub(super) const MARK_VARIABLE: &str = "REKINDLE_DEPLOYMENT_FILE";
 
 /// Prefixes the default name with the session's namespace if the token needs that, and refuses the name of an SDK's app.
 pub async fn settle(app: &mut AppFile, file: &Path, session: &str, client: &Client) -> Result<()> {
@@ -21,6 +19,9 @@ pub async fn settle(app: &mut AppFile, file: &Path, session: &str, client: &Clie
     if written.app.is_some() || written.engine.is_some() {
         return Ok(());
     }
+    // Files of one name in two directories are different programs, whose workers must not see each other's files.
+    let directory = std::path::absolute(file)?.with_file_name("").canonicalize()?;
+    app.add_environment(&[(MARK_VARIABLE.to_owned(), directory.to_string_lossy().into_owned())])?;
     let mut name: String = app.get("name").unwrap_or_default();
     let mut environment = client.app_environment(&name).await;
     if let Err(ClientError::Refused { reason, .. }) = &environment

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use anyhow::Result;
 pub use rekindle_launch::json_lines::DEADLINE_VARIABLE;
+use rekindle_launch::json_lines::MARK_VARIABLE;
 use rekindle_launch::python::Variables;
 use rekindle_rpc::{Client, ClientError};
 
 use super::app_file::{AppFile, is_deployment_file};
 use super::lint::Lint;
-use super::naming::MARK_VARIABLE;
 use crate::terminal::output::shown;
 use crate::terminal::stderr_log::say;
 

@@ -11,6 +11,7 @@ from helpers import APPS
 from tools.cluster import SDK, TIMEOUT, Commands, until
 
 JOBS = APPS / "jobs"
+RECEIVER = """read start; echo '{"type":"receive"}'; read message"""
 
 
 def role(name, function=None, more=""):
@@ -141,3 +142,17 @@ def test_a_keyed_step_runs_once_in_any_order(job, again, effects, status):
     assert run.returncode == status, run.stderr
     assert ("was rolled back across step `charge-2" in run.stderr) == bool(status)
     assert "orphan" not in run.stderr or status
+
+
+def test_files_of_one_name_in_two_directories_share_no_written_file(cluster, client, tmp_path):
+    script = """read start; cat data >> "$0"; echo changed > data; echo '{"type":"send","to":"bank","label":"stop"}'"""
+    for team in ("first", "second"):
+        (directory := tmp_path / team).mkdir()
+        (directory / "data").write_text(f"{team}\n")
+        (directory / "stop.scr").write_text("global protocol Stop(role shop, role bank) { stop() from shop to bank; }")
+        commands = {"shop": ["sh", "-c", script, str(tmp_path / "seen")], "bank": ["sh", "-c", RECEIVER]}
+        roles = "".join(f"roles.{name}.command = {json.dumps(command)}\n" for name, command in commands.items())
+        (directory / "nightly.toml").write_text(f'protocol = "stop.scr"\n{roles}')
+        cluster.cli("session", "start", directory / "nightly.toml", "--session", team)
+        client.session(team).result(TIMEOUT)
+    assert (tmp_path / "seen").read_text().split() == ["first", "second"]
