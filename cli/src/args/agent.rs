@@ -90,7 +90,7 @@ pub(crate) struct AgentStart {
     /// Run only the sessions of this namespace: with `ci`, those whose names begin with `ci-`; may be repeated
     #[arg(long = "namespace", value_name = "NAMESPACE")]
     pub(crate) namespaces: Vec<String>,
-    /// Maximum number of roles on this agent; roles that can run nowhere else may exceed it
+    /// Has no effect
     #[arg(long, value_name = "ROLES")]
     pub(crate) capacity: Option<NonZeroU32>,
     /// A counted resource that roles of apps may request, such as `gpu=4`; may be repeated. GPUs are assigned through

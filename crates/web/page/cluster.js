@@ -51,7 +51,7 @@ function node({ id, role, endpoint, itself, error }) {
   return [id, state, endpoint, ...numbers];
 }
 
-function supervisor({ agent, live, duty, address, roles, capacity, labels }, act) {
+function supervisor({ agent, live, duty, address, roles, labels }, act) {
   const state = dotted(live, live ? duty : "silent");
   const assign = (assignment) => () => act(() => command(["agents", agent, assignment]));
   const drain = async () => {
@@ -59,6 +59,6 @@ function supervisor({ agent, live, duty, address, roles, capacity, labels }, act
   };
   const button = (text, onclick) => html("button", { type: "button", onclick, "aria-label": `${text} ${agent}` }, text);
   const open = duty === "open" ? [button("Cordon", assign("cordon")), button("Drain", drain)] : button("Uncordon", assign("uncordon"));
-  const load = capacity ? `${roles} of ${capacity}` : count(roles, "role");
+  const load = count(roles, "role");
   return [agent, state, address, load, labels.join(" "), may("admin") && html("span", { class: "whole" }, open)];
 }

@@ -25,6 +25,6 @@ pub(crate) fn check_reserve(newest: &impl AsRawFd) -> io::Result<()> {
     }
     Err(io::Error::other(format!(
         "too many open files: its agent is limited to {limit}, and reserves the last ones for itself; raise that \
-         limit or set --capacity"
+         limit, or add agents"
     )))
 }

@@ -82,8 +82,8 @@ fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<()
 pub(crate) fn table(agents: &[Row]) -> String {
     let rows = agents.iter().map(|agent| {
         let live = if agent.live { "yes" } else { "no" };
-        let Row { agent, address, roles, workers, duty, labels, capacity, .. } = agent;
-        let roles = capacity.map_or_else(|| roles.to_string(), |capacity| format!("{roles} of {capacity}"));
+        let Row { agent, address, roles, workers, duty, labels, .. } = agent;
+        let roles = roles.to_string();
         vec![
             agent.clone(),
             address.clone(),
