@@ -149,7 +149,8 @@ fmt-check: setup
 clippy: setup
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 
-# Reports how the checks agree with a corpus of protocols with known verdicts, where there is one.
+# Reports how the checks agree with a corpus of protocols with known verdicts, where there is one. The baseline is for a selection of
+# 203 files, so another selection can show further differences.
 corpus: build
 	@if [ -f "$(CORPUS)/MANIFEST.tsv" ]; then \
 	    $(REKINDLE) protocol check --corpus "$(CORPUS)/MANIFEST.tsv" --baseline protocol/testdata/corpus-baseline.txt; \

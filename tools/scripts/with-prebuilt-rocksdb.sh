@@ -1,6 +1,9 @@
 #!/bin/sh
 # Usage: with-prebuilt-rocksdb.sh COMMAND...
 # Runs a build that links conda-forge's RocksDB instead of compiling it. Its programs load the library from the target directory.
+#
+# The binary loads the library from `target/rocksdb`, so it suits neither packages nor containers. That library runs its static
+# destructors, which can abort a test process as it exits, so CI compiles its own.
 set -eu
 
 root=$(realpath "$(dirname "$0")/../..")
