@@ -1,4 +1,5 @@
-//! The cluster secret, which authenticates nodes and agents, and client tokens.
+//! Implements authentication with the cluster secret of nodes and agents: generates and reads the secret, attaches it or a client token to
+//! outgoing calls, and checks the credential of incoming ones.
 //!
 //! Invariants
 //! * every call between nodes, and between nodes and agents, carries the secret; a client sends the secret or a token;

@@ -1,4 +1,4 @@
-//! The resource limits of every server, which apply to all callers.
+//! Binds a server's listening socket, and groups the modules that limit its connections and memory for all callers.
 //!
 //! * [`descriptors`]: the open file limit, and the share of it that connections may use.
 //! * [`incoming`]: the number of connections, and how soon a new one must send data.

@@ -1,4 +1,4 @@
-//! The transport for connections: plain TCP, or mutual TLS.
+//! Opens outgoing connections and secures incoming ones, over plain TCP or mutual TLS.
 //!
 //! Invariants
 //! * over TLS, a peer whose certificate has expired or comes from another CA is rejected;

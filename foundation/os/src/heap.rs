@@ -1,4 +1,5 @@
-//! Configures mimalloc, the binary's allocator, and releases its free memory. C++ code such as `RocksDB` uses the system's allocator.
+//! Configures mimalloc, the binary's allocator, releases its free memory, and checks whether a large buffer fits the process's limits. C++
+//! code such as `RocksDB` uses the system's allocator.
 
 #[cfg(target_os = "linux")]
 pub use mimalloc::MiMalloc as Allocator;

@@ -1,4 +1,4 @@
-//! Connections to nodes, and leader discovery.
+//! Opens a client's gRPC connections to nodes, and probes the nodes to find the leader.
 
 use std::collections::BTreeSet;
 use std::error::Error as _;

@@ -1,4 +1,4 @@
-//! Finds and lists sessions.
+//! Implements the client's calls that find a session by its id and list a page of sessions.
 
 use rekindle_proto::v1;
 

@@ -1,4 +1,5 @@
-//! Cluster membership changes. These calls are idempotent, so they need no request id.
+//! Implements the client's calls that add, promote, move or remove nodes, transfer leadership, and raise the feature level. They are
+//! idempotent, so they need no request id.
 
 use super::{Client, ClientError};
 use rekindle_proto::v1;

@@ -1,4 +1,4 @@
-//! Calls that manage client tokens.
+//! Implements the client's calls that create, revoke and list client tokens.
 
 use super::{Client, ClientError, fill};
 use rekindle_proto::v1;

@@ -1,4 +1,4 @@
-//! The leader's background work: it tracks agent leases, and drives the work left over when an agent joins or leaves.
+//! Runs the leader's task that expires the leases of silent agents, and commits the remaining work after an agent has joined or left.
 
 use std::collections::HashSet;
 use std::sync::Arc;

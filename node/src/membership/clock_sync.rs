@@ -1,4 +1,5 @@
-//! Keeps the clock of applications at real time. The leader reads the voters' wall clocks, and commits an offset to entry time.
+//! Keeps the clock that drives applications' timers at real time. The leader reads the voters' wall clocks, and commits their offset from
+//! entry time, the timestamps of the log's entries.
 //!
 //! The leader reads the clocks after its election, when its own clock jumps, and every five seconds. In the first two
 //! cases, changes to app sessions wait for the result. If a majority is behind, the clock runs about 5% slower until

@@ -1,4 +1,4 @@
-//! Learns facts about the cluster from other nodes when this node's own log lacks them.
+//! Asks other nodes for what this node's own log may lack: the current members and term, and whether this node must stop participating.
 //!
 //! A node that was offline may not know the current leader or its term, and rejects its calls. A removed node receives
 //! no more entries, possibly not even the one that removes it. So a node queries the peers that it knows when it has no

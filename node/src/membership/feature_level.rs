@@ -1,4 +1,5 @@
-//! Tracks which feature levels the nodes and agents support, and decides when the leader raises the cluster's level.
+//! Decides when the leader raises the cluster's feature level, which enables a newer release's commands and formats. It tracks which levels
+//! the nodes and agents support.
 //!
 //! Nodes report their highest level in their peer info, and agents when they attach. Once all have supported a higher
 //! level for a while, the leader raises it; until then, a downgrade to the previous release is possible. A new cluster

@@ -1,4 +1,4 @@
-//! The leader's side of membership changes.
+//! Adds, promotes, replaces and removes nodes on the leader, and checks that each such change is safe.
 //!
 //! A new node starts as a learner, and is promoted automatically once it has kept up with the log for a while. A
 //! rejected change names its obstacle, and requests are idempotent, so they can be retried.

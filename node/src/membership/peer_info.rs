@@ -1,4 +1,5 @@
-//! The information that nodes exchange about themselves outside Raft, and before they participate in it.
+//! Defines and fetches what a node reports about itself outside Raft, such as its cluster, members and feature level. Nodes exchange this
+//! even before they participate in Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

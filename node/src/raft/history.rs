@@ -1,4 +1,5 @@
-//! Implements the history store, which keeps the records of finished and of offloaded sessions on this node's disk.
+//! Implements the history store, which keeps on this node's disk the records of finished sessions and of offloaded ones: waiting sessions
+//! whose events have been moved out of memory.
 //!
 //! Writes are buffered and need no sync, because the log has them. A backup reads a snapshot of the database, so it
 //! holds exactly the sessions of its state.

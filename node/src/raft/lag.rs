@@ -1,4 +1,4 @@
-//! Decides how far a follower must have applied the log to be ready.
+//! Decides how far a follower must have applied the log before it reports that it is ready to serve requests.
 //!
 //! A follower of a busy cluster is always some entries behind, and entries differ widely in size, so the allowance is a time.
 //! A follower that has just made contact gets none for what it has missed: a rolling restart waits for it.

@@ -1,4 +1,5 @@
-//! Obtains the record of an offloaded session: from this node's disk or, if that copy is damaged or missing, from a peer.
+//! Reads the record of an offloaded session (a waiting one moved to disk) from this node or, if that copy is damaged or missing, from a
+//! peer.
 
 use std::io;
 use std::sync::Arc;

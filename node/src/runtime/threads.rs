@@ -1,4 +1,5 @@
-//! The threads dedicated to Raft: openraft's core, its network traffic, and apply.
+//! Starts the threads dedicated to Raft, for openraft's core, its network traffic and apply. Also provides the helpers that run slow or
+//! blocking work without stalling other tasks.
 //!
 //! They have the highest priority, where the OS allows it.
 //!

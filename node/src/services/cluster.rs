@@ -1,4 +1,5 @@
-//! The RPCs about nodes, agents, tokens and backups, and the state that the handlers of all client RPCs share.
+//! Defines `ClusterService`, the state that the handlers of all client RPCs share, with its helpers for reads and commands. The submodules
+//! serve the RPCs about nodes, agents, tokens and backups.
 
 pub(crate) mod agents;
 pub(super) mod backup;

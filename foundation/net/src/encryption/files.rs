@@ -1,4 +1,5 @@
-//! Files that are encrypted if this process has a root key: [`MAGIC`], the file's own wrapped data key, and frames.
+//! Writes and reads files that are encrypted if this process has a root key. Such a file has [`MAGIC`], its own wrapped data key, and
+//! frames.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};

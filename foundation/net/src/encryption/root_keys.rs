@@ -1,4 +1,4 @@
-//! The root keys of this process, and the data keys that they wrap.
+//! Loads this process's root keys for encryption at rest, and wraps each store's data key with them. Also creates and rotates key files.
 //!
 //! A key file has one root key per line, in 64 hex digits. The first wraps data keys, and the others only unwrap them. A wrapped key is
 //! text too: the root key's id, and the encrypted data key in hex.

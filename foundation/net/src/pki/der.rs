@@ -1,4 +1,4 @@
-//! Reads fields of X.509 certificates (RFC 5280, section 4.1).
+//! Reads the expiry time and the host names of an X.509 certificate (RFC 5280, section 4.1).
 #![expect(
     clippy::redundant_closure_for_method_calls,
     reason = "yasna's methods are not general enough in their lifetimes"

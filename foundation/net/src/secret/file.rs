@@ -1,4 +1,4 @@
-//! Files with secrets: only their owner can read them.
+//! Reads and writes the files of secrets and tokens, and checks that their permissions keep them private.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Write};

@@ -1,4 +1,4 @@
-//! The secrets in a secret file: one, or the old and the new one during a rotation.
+//! Reads, reloads and replaces the secrets in a secret file. It has one, or the old and the new one during a rotation.
 //!
 //! A call carries all of them and is accepted if any one is known, so processes whose files share a secret can reach each other.
 

@@ -1,4 +1,4 @@
-//! Loads certificates and keys from files.
+//! Builds the client's and the server's TLS configuration from PEM files, and detects when those files have changed.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,4 @@
-//! Wraps a connection whose first bytes have already been read, and returns those bytes again.
+//! Wraps a connection whose first bytes were read to classify it, so that the server which then handles it still gets those bytes.
 
 use std::io;
 use std::pin::Pin;

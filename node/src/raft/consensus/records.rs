@@ -1,5 +1,4 @@
-//! Verifies on the leader that the offloaded sessions which a command needs can be read, before the command enters the
-//! log.
+//! Verifies, before the leader logs a command, that the offloaded sessions (waiting ones moved to disk) which it needs can be read.
 //!
 //! A node cannot apply an entry without its records. So the leader first marks a record that no node has as lost, which pauses its session.
 

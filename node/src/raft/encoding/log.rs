@@ -1,4 +1,4 @@
-//! The layouts of votes, log entries and snapshot metadata.
+//! Defines the fixed layouts in which Raft's votes, log entries and snapshot metadata are stored and sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The layouts of the requests and responses between nodes.
+//! Defines the fixed wire layouts of Raft's requests and responses for votes, appends and leadership transfers.
 
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,

@@ -1,4 +1,4 @@
-//! Brings a follower's history up to date before it receives a snapshot, from feature level 6 on.
+//! Copies the leader's history store to a lagging follower in pages, before that receives a snapshot. It applies from feature level 6 on.
 //!
 //! The follower states its [`Position`], and the leader answers with the next [`Page`]: the keys that have changed since, or, if its
 //! list of changes does not reach that far back, a range of all keys. The leader keeps no state, so a transfer resumes after a failed

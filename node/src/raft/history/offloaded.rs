@@ -1,4 +1,5 @@
-//! Reads and deletes this node's records of offloaded sessions.
+//! Reads, repairs and deletes this node's records of offloaded sessions (waiting ones moved to disk), and checks that a backup has them
+//! all.
 //!
 //! A node whose copy differs from the digest fetches one from a peer. At its start, it first joins the cluster, so that
 //! it serves its own records meanwhile. The leader checks a record before it proposes an entry that needs it.

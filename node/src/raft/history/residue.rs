@@ -1,4 +1,5 @@
-//! The key ranges in which this node's files may still hold values of deleted or erased sessions. An erasure rewrites only those files.
+//! Tracks the key ranges in which this node's files may still hold values of deleted or erased sessions. An erasure rewrites only those
+//! files.
 //!
 //! Deleted sessions count too, because an erasure covers an id's earlier runs and the relatives that have expired.
 //!

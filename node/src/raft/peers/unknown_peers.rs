@@ -1,4 +1,5 @@
-//! Members and terms that the local log does not know yet, as reported by other nodes.
+//! Records the members and terms that other nodes report and the local log lacks, to decide whether to accept a Raft call's sender and
+//! term.
 //!
 //! A node that was offline may not know the current leader, and rejects it as an unknown peer. It then queries the
 //! peers that it knows, and trusts their member list while that is newer than its own log. Likewise, a term far ahead

@@ -1,4 +1,4 @@
-//! The Raft log on disk, with a cache of its tail.
+//! Implements openraft's log storage: keeps the Raft log and the vote on disk, with a cache of the log's tail.
 //!
 //! openraft does not wait for an append; the [`Writer`] batches many appends into one sync. Unwritten entries are in
 //! the cache, so readers (replication, apply) see every entry from the moment it is appended.

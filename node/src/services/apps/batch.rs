@@ -1,4 +1,4 @@
-//! The `Batch` stream, which carries many calls of `Start` and `Wait`.
+//! Serves the `Batch` stream, on which a client starts many sessions and waits for their results, as with calls of `Start` and `Wait`.
 //!
 //! Invariants
 //! * each call is admitted, audited and redacted like a unary call with the stream's metadata;

@@ -1,4 +1,5 @@
-//! Erases finished sessions, and finds out which nodes and blob stores still hold their values.
+//! Replaces finished sessions by tombstones, which keep none of their values, and finds out which nodes and blob stores still hold those.
+//! Also keeps later starts and signals for a tombstone out of the log.
 //!
 //! Neither call keeps any state, so a client can repeat both on the next leader. [`procedure`] combines them with a selection.
 

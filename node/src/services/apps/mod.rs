@@ -1,4 +1,5 @@
-//! Applications: the service for clients, the streams to agents, and the leader's scheduler.
+//! Implements the `Applications` gRPC service, with which clients deploy apps and run sessions. Its submodules have most of the handlers'
+//! logic, the streams to agents, and the leader's scheduler.
 
 mod archive;
 mod batch;

@@ -1,4 +1,4 @@
-//! The stream on which an agent holds its lease.
+//! Serves the stream on which an agent holds its lease: admits the agent, registers it in the log, and grants the lease.
 //!
 //! Invariants
 //! * only the leader has such streams, and it closes them when it loses leadership;

@@ -1,4 +1,5 @@
-//! Compares a session's protocol with that of a revision. Sessions share few protocols and positions, so each result is cached.
+//! Compares a session's protocol with that of a revision, to find whether the session can move there and which `patch` blocks would help.
+//! Sessions share few protocols and positions, so each result is cached.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock, Weak};

@@ -1,4 +1,5 @@
-//! Compares the state machines of roles between revisions.
+//! Computes a digest of each role's state machine in a revision, and compares the digests to find the roles that a changed protocol
+//! affects.
 
 use std::collections::{BTreeMap, BTreeSet};
 

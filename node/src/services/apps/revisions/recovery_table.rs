@@ -1,4 +1,4 @@
-//! Computes the recovery tables of a new revision, and reads those of a deployed one.
+//! Adds to a new revision its recovery tables, which say which work a crash can undo, and serves those of a deployed revision to clients.
 
 use rekindle_proto::convert::recovery_table::of_revision;
 use rekindle_proto::status::RequestError;

@@ -1,4 +1,5 @@
-//! Chooses agents for sessions, on the leader. The state machine only validates the choice, so it never has to scan all agents.
+//! Chooses agents for sessions by load, labels and free resources, on the leader. The state machine only validates the choice, so it never
+//! has to scan all agents.
 //!
 //! Invariant: only the scheduler places sessions that request resources, and it plans a round only after the previous
 //! one is applied. So the same free resources are never allocated twice.

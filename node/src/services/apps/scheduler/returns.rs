@@ -1,4 +1,4 @@
-//! Wakes the sessions that have waited for a role, once that has workers again.
+//! Wakes, at a limited rate, the sessions that have waited because a role had no workers, once it has some again.
 //!
 //! The backlog of an outage would swamp the first worker, and delay the sessions that are running. So each worker gets 100 per second.
 

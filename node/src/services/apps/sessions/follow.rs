@@ -1,5 +1,5 @@
-//! RPCs that wait for a session's result, outputs, provisional output or log. Each is woken only by entries of its own
-//! session, and reads from the state when the client is ready, so a slow client blocks nothing.
+//! Serves the RPCs that wait for a session's result, or stream its changes, outputs, provisional output or log. Each is woken only by
+//! entries of its own session, and reads from the state when the client is ready, so a slow client blocks nothing.
 
 use std::sync::Arc;
 use std::time::Duration;

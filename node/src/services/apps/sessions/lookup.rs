@@ -1,4 +1,4 @@
-//! Finds an application session by its id, in the state or in the history.
+//! Finds an app session by its id, in the state or in the history, and reads its details, timeline, journals, outputs and log for clients.
 
 use std::collections::BTreeMap;
 

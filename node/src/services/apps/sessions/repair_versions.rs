@@ -1,4 +1,4 @@
-//! Finds the code on which a repaired step runs again: the session's revision, and the version of the service that has the step's role.
+//! Tells the client of a repair on which revision and service version the repaired step runs again, and whether newer ones exist.
 
 use rekindle_proto::v1;
 use rekindle_protocol::network::declared_name;

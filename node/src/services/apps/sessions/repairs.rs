@@ -1,4 +1,4 @@
-//! Finds the calls that `session repair` corrects. The rest of a repair uses the code of a rewind.
+//! Serves `session repair`: finds and checks the recorded calls that it corrects. The rest of a repair uses the code of a rewind.
 
 use std::collections::BTreeSet;
 

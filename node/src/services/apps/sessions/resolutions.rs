@@ -1,4 +1,4 @@
-//! Finds the orphaned steps that an operator has handled, and proposes their resolution.
+//! Marks orphaned steps as handled at an operator's request: selects the session's steps by name or key, and proposes the command.
 
 use rekindle_proto::convert::{request, rollbacks as convert};
 use rekindle_proto::status::RequestError;

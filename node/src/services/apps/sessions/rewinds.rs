@@ -1,4 +1,4 @@
-//! Plans a rewind or a fork from a session's journals, and proposes it.
+//! Serves the requests that rewind, repair or fork a session: plans the change from the session's journals, checks it, and proposes it.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Delivers signals and requests to roles that run code, and reads the values that those roles publish.
+//! Serves the RPCs that send a signal or a request to a role that runs code, and those that query the values which such a role publishes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Adds to a worker's revision the workflows of its app that only other running workers serve.
+//! Adds to a worker's revision the workflows of its app that only other running workers serve, so that new sessions of those can still
+//! start.
 
 use std::collections::BTreeMap;
 

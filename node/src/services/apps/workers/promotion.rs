@@ -1,4 +1,5 @@
-//! Keeps each app's latest revision at the newest eligible one that has workers. While none has any, the latest stays as it is.
+//! Chooses each app's latest revision, on which new sessions start, as attached workers come and go: it is the newest eligible one that has
+//! workers. While none has any, the latest stays as it is.
 //!
 //! A call of `app.run` replaces only the revision of another call.
 

@@ -1,4 +1,5 @@
-//! Drives the rollouts of all apps: starts the trials of sessions whose attached workers are gone, and commits their moves.
+//! Runs the leader's loop that moves sessions whose attached workers are gone to a newer version: starts their trial replays, and commits
+//! the moves.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Reserves a session for the process that has started it with `app.run`, and releases it when that call ends.
+//! Reserves a session for the process that has started it with `app.run`, and frees it for other workers when that call ends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Starts a canary, finishes a release or rolls one back, for an app or for one of its services.
+//! Sets which versions of an app or a service get new sessions: starts a canary with a share of them, finishes a release, or rolls one
+//! back.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

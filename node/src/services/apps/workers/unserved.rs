@@ -1,4 +1,4 @@
-//! Finds the sessions whose attached workers are gone, and that could move to others.
+//! Finds the sessions whose attached workers are gone, and that are due for a trial replay so that they can move to another version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

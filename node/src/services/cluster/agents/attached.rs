@@ -1,4 +1,4 @@
-//! Renews the lease of an attached agent.
+//! Serves a connected agent's stream on the leader: answers its requests to renew its lease, until the stream ends.
 
 use rekindle_os::load::Load;
 use rekindle_proto::status::RequestError;

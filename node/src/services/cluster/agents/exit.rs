@@ -1,4 +1,5 @@
-//! Keeps work from being assigned to an agent whose process has exited but still holds a lease.
+//! Ends the lease of an agent whose process has exited, and delays uncordoning a disconnected agent, so that no work is assigned to a dead
+//! one.
 
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::command::{Command, Duty};
