@@ -1,4 +1,4 @@
-"""Hands out items to whichever member of a family is free."""
+"""Implements `ctx.dispatch`, which hands out items to whichever member of a role family is free, and resumes from checkpoints."""
 
 from __future__ import annotations
 

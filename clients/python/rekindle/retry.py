@@ -1,4 +1,4 @@
-"""The retry policy of a step."""
+"""Defines `Retry`, the retry policy of a step, and `RetryAfter`, the exception by which a step sets the delay of its next attempt."""
 
 from __future__ import annotations
 

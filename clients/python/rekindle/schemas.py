@@ -1,4 +1,4 @@
-"""JSON schemas for the annotations that decode payloads, and the annotations that a protocol's type names stand for."""
+"""Derives JSON schemas from payload annotations, as for an LLM's tools, and finds the annotations for a protocol's type names."""
 
 from __future__ import annotations
 

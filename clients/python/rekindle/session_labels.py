@@ -1,4 +1,4 @@
-"""Checks the labels that a role gives its session or a child."""
+"""Checks the type, size and number of the labels (key-value tags) that a role gives its session or a child."""
 
 from __future__ import annotations
 

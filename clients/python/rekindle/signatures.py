@@ -1,5 +1,5 @@
-"""The typing protocols by which mypy relates a workflow's function to its input and result, and a step to its
-compensation.
+"""Declares types for type checkers: protocols that relate a workflow's function to its input and result and a step to its compensation, and
+the keywords of calls such as `Client.start`.
 """
 
 from __future__ import annotations

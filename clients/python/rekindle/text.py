@@ -1,4 +1,4 @@
-"""Turns the bytes of a user's file into text."""
+"""Decodes the bytes of a user's file as UTF-8, or in the encoding that a byte order mark names."""
 
 from json import detect_encoding
 

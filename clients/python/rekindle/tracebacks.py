@@ -1,4 +1,4 @@
-"""Formats exceptions for the author of an app."""
+"""Formats tracebacks for the author of an app: without the SDK's frames, with the paths that the author edits, and within a size limit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Models the calls of the SDK, asyncio and the built-in types."""
+"""Models what calls of the SDK, asyncio and the built-in types do, so that `rekindle check` can follow a role without running it."""
 
 from __future__ import annotations
 

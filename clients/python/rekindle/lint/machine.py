@@ -1,4 +1,4 @@
-"""A role's state machine as the runtime compiles it, and positions in it.
+"""Loads each role's state machine as the runtime compiles it, and tells the lint which sends and receives a position in it allows.
 
 `Machine` moves as the monitor does (`protocol/src/network/cursor.rs`).
 """

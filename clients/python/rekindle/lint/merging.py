@@ -1,4 +1,6 @@
-"""Keeps the number of paths finite and small. Forgetting a value only adds paths, so it causes no false alarm."""
+"""Merges the paths that the lint follows through a role's code, to keep their number finite and small. Forgetting a value only adds paths,
+so it causes no false alarm.
+"""
 
 from __future__ import annotations
 

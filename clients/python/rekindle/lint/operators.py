@@ -1,4 +1,4 @@
-"""Evaluates operators and built-in functions on what is known. None of the app's functions is ever called."""
+"""Evaluates operators and built-in functions on the values that the lint knows. None of the app's functions is ever called."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The graph of all paths through a role, and the decision whether a violation on some of them is a mistake.
+"""Records the lint's paths through a role's code as a graph, and decides whether a protocol violation on some of them is a mistake.
 
 The walk takes both sides of each condition that it cannot evaluate, so many of its paths never happen. A violation
 therefore counts only if every path through some statement, or through some branch of the protocol, leads to one.

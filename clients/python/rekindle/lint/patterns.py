@@ -1,4 +1,4 @@
-"""Matches the patterns of a `match` statement."""
+"""Decides whether a pattern of a `match` statement fits a value that the lint knows, and binds the pattern's captures."""
 
 from __future__ import annotations
 

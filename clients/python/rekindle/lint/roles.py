@@ -1,4 +1,4 @@
-"""Checks the roles of an app, and combines the findings."""
+"""Checks the code of each of an app's roles against its protocol without running it, and combines the findings into verdicts."""
 
 from __future__ import annotations
 

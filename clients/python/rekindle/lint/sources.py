@@ -1,4 +1,4 @@
-"""Finds the syntax tree of a function, and the facts about it that hold on every path."""
+"""Finds the syntax tree of a function for the lint, and facts that hold on every path, such as the variables that it shares or changes."""
 
 from __future__ import annotations
 

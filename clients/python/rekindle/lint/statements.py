@@ -1,4 +1,4 @@
-"""Walks statements. Each takes the paths that reach it, and returns those that continue after it."""
+"""Follows a role's statements for the lint. Each statement takes the paths that reach it, and returns those that continue after it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the lint knows about a value on one path. Every value is immutable and hashable."""
+"""Defines the abstract values that stand for what the lint knows about a variable on one path. Each is immutable and hashable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Serves an app: each workflow is a tool."""
+"""Offers each workflow of an app as an MCP tool. A call starts a session and returns its result, or its id if it takes longer."""
 
 from __future__ import annotations
 

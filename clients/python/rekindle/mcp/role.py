@@ -1,4 +1,4 @@
-"""Serves an external role: its tools are the messages that the protocol allows now."""
+"""Lets an MCP client play an external role. Its tools are the messages that the protocol allows now."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs the accesses to an SDK session, which stores a conversation, as steps.
+"""Runs the reads and writes of an OpenAI Agents SDK `Session`, which stores a conversation, as steps.
 
 A replay skips the writes. A session in memory has lost them with its process, so it gets them again before its next use.
 """

@@ -1,4 +1,4 @@
-"""The settings of the durable run that the current task belongs to."""
+"""Holds the options of the durable `Runner.run` that the current task belongs to: streaming, and the step options of models and tools."""
 
 from __future__ import annotations
 

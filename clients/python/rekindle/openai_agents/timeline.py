@@ -1,4 +1,4 @@
-"""Shows the SDK's model calls in the timeline."""
+"""Formats the prompt and the reply of an OpenAI Agents SDK model call as the preview that a session's timeline shows for its step."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs the operations of Pydantic AI's engine API as steps."""
+"""Runs the operations that Pydantic AI hands to a durable execution backend, such as model requests and tool calls, as steps."""
 
 from __future__ import annotations
 

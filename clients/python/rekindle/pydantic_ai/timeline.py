@@ -1,4 +1,4 @@
-"""Shows Pydantic AI's model requests in the timeline."""
+"""Formats the prompt and the reply of a Pydantic AI model request as the preview that a session's timeline shows for its step."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The public `App`: a declaration that can also be served. Clients and workers depend only on the declaration."""
+"""Defines the public `App`, which adds `serve` and `run` to an app's declaration. Clients and workers depend only on the declaration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Identifies the code that this process runs, so that a message can say whether it has changed since a record."""
+"""Computes a checksum of the app's source files, so that an error message can say whether the code has changed since a recorded run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A connection that the roles' loop shares with the thread that keeps its lease.
+"""Implements an attached worker's connection to an agent, which the roles' event loop shares with the thread that renews its lease.
 
 The loop does the I/O, so a frame costs no switch of threads. The other thread reads only to find the answers to its
 renewals while a role blocks the loop.

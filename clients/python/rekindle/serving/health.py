@@ -1,4 +1,4 @@
-"""The HTTP probes of `rekindle worker --health`."""
+"""Answers the HTTP probes of `rekindle worker --health`, which tell whether the worker is alive and ready for sessions."""
 
 from __future__ import annotations
 

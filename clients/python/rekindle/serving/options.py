@@ -1,4 +1,4 @@
-"""The arguments of `App.serve`."""
+"""Defines `Options`, the record that carries the arguments of `App.serve`, such as the version and the roles, to the worker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The life of an attached worker: it registers, follows the list of agents, and drains."""
+"""Runs an attached worker: it registers the app, keeps a connection to each listed agent, and lets running steps end at shutdown."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Steps and starts that commit together with the app's own transactions, on PostgreSQL and SQLite.
+"""Lets steps and the starts of sessions commit together with the app's own transactions, on PostgreSQL and SQLite.
 
 With an async engine, connection or session, await `create_tables`, `start_in`, `flush` and `prune`.
 """

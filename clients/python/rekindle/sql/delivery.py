@@ -1,4 +1,4 @@
-"""Takes a batch of outbox rows to the cluster.
+"""Claims a batch of outbox rows, starts their sessions on the cluster, and records the outcome in each row.
 
 Any number of relays may do so at once. Only the first unsent row of a key can be claimed, so they cannot reorder a key's
 starts. A claim expires, and the repeated start is harmless for as long as the cluster remembers the session's id.

@@ -1,4 +1,4 @@
-"""Decides what the role learns when an attempt of a transactional step raises."""
+"""Decides whether an exception in a transactional step is retried, fails the step, or leaves it unknown whether the step has committed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`start_in`: writes the request that starts a session to the outbox."""
+"""Implements `start_in`, which writes a session's start request to the outbox table, so that it starts only if the transaction commits."""
 
 from __future__ import annotations
 

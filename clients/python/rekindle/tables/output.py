@@ -1,4 +1,4 @@
-"""Writes a map's output to a temporary file, and renames it when it is complete. Each operation may be repeated."""
+"""Writes the output file of `App.map` under a temporary name, and renames it when it is complete. Each operation may be repeated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Runs a test's session in a thread, and its async steps on the test's loop, as `async with app.serve()` does."""
+"""Implements `run_async` and `simulate_async`. They run a test's session in a thread, and its async steps on the test's loop, as `async
+with app.serve()` does.
+"""
 
 from __future__ import annotations
 

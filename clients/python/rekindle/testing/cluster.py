@@ -1,4 +1,5 @@
-"""The pipe to the `rekindle` binary, which runs a real state machine and agent core in virtual time.
+"""Starts the `rekindle` binary as a test's cluster, and talks to it over pipes. It runs a real state machine and agent core in virtual
+time.
 
 `crates/local/src/search/messages.rs` defines the frames of instance 0. All others are those of worker protocol 2.
 """

@@ -1,4 +1,4 @@
-"""Tests a step's function without a session."""
+"""Defines `step_context`, which lets a test call a step's function without a session, under a fixed idempotency key, attempt and labels."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""The roles that a test plays in place of another service or a client: their payloads, choices and received messages."""
+"""Lets a test play a role in place of another service or a client: checks and encodes its payloads and choices, and collects its messages.
+"""
 
 from __future__ import annotations
 

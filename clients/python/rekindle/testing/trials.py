@@ -1,4 +1,4 @@
-"""Replays exported sessions against the code under test."""
+"""Implements `testing.replay`, which replays exported sessions against the code under test, and reports those that it does not repeat."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Routes the agent's frames to the instances of one process."""
+"""Holds the role instances of one app in a worker process, and routes the agent's frames to them."""
 
 from __future__ import annotations
 

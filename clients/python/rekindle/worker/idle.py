@@ -1,4 +1,4 @@
-"""Reports the instances that can do nothing until the agent answers, so that it can judge their replays and evict them."""
+"""Tells the agent which role instances can do nothing until it answers, so that it can detect a stuck replay and evict waiting sessions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One incarnation of one role of one session: how it starts, gets its frames and ends."""
+"""Runs one incarnation of one role of one session: starts its function, passes it the agent's frames, and reports how it has ended."""
 
 from __future__ import annotations
 

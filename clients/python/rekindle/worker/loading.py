@@ -1,4 +1,4 @@
-"""Runs each `on_load` function once per process."""
+"""Runs each of the app's `on_load` hooks once per process, and keeps its result for the roles to read as `ctx.loaded`."""
 
 from __future__ import annotations
 

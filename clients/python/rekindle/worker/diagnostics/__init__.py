@@ -1,1 +1,1 @@
-"""Logs, warnings and debugging. Nothing here changes what a session records."""
+"""Holds the worker's logging, its warnings about mistakes and its debugger support. Nothing here changes what a session records."""

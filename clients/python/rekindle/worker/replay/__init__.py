@@ -1,1 +1,1 @@
-"""What a role's code sees, which must be the same on replay: messages, signals, time and the order of its tasks."""
+"""Holds the code that makes a role see the same things on replay: messages, signals, time, random values and the order of its tasks."""

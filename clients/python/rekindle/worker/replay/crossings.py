@@ -1,4 +1,4 @@
-"""Keeps the order between an answer and a timer of asyncio that has cancelled a call while that answer was on its way.
+"""Makes a replay keep the order between an agent's answer and an asyncio timer that cancelled a call while the answer was on its way.
 
 The journal then has the answer before the timer's marker, although the role saw it later. A memo corrects that order.
 """

@@ -1,4 +1,4 @@
-"""Decides `ctx.patched` from what the agent says is recorded.
+"""Decides whether `ctx.patched` takes the new or the old branch of changed code, from what the agent says the role has already recorded.
 
 The call sends no request and does not yield, so adding or removing it leaves the order of a role's tasks as it is.
 """

@@ -1,4 +1,4 @@
-"""Finds the lines of the app's code that led to a call of this package."""
+"""Finds the lines of the app's code that led to a call of the SDK, so that messages can name them and checkpoints can identify the call."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a role is in its protocol, for `ctx.allowed`. The agent's monitor enforces the protocol; this only mirrors it."""
+"""Tracks where a role is in its protocol, for `ctx.allowed`. The agent's monitor enforces the protocol; this only mirrors it."""
 
 from __future__ import annotations
 

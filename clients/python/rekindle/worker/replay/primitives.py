@@ -1,4 +1,4 @@
-"""Records which instance created each of asyncio's locks and queues.
+"""Records which role instance created each asyncio lock, event or queue, so that a wait for a role's own one does not prevent eviction.
 
 Only the role's own tasks can release a primitive that its code created, so a task that waits for one does not keep the
 session in memory. That does not hold for a global primitive, or for one of a library, which may stand for a socket.

@@ -1,4 +1,4 @@
-"""Records how many of a role's tasks waited for a thread when its timers fired.
+"""Records how many of a role's tasks waited for a thread when its timers fired, so that a replay lets the same number of threads end first.
 
 A replay fires timers at once. A task that polls a thread would find it still running, although it had ended in the first run.
 """

@@ -1,4 +1,5 @@
-"""Side effects. A `Step` takes a `Call` through its attempts, and an `Attempt` runs the call's code once.
+"""Runs steps, and defines the functions that a step's code may call, such as `idempotency_key` and `heartbeat`. A `Step` takes a `Call`
+through its attempts, and an `Attempt` runs the call's code once.
 
 Stored values may name the public functions by this module's path, so they cannot move.
 """

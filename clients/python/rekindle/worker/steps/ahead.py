@@ -1,5 +1,5 @@
-"""Saves a round trip: lets a role continue after a step without the `result` frame, if the agent has said what it would
-be.
+"""Saves a round trip: lets a role continue after a step without waiting for the agent's `result` frame, if the agent has announced that
+answer. This covers recorded outcomes in a replay, and the success of a quick step.
 
 The step must be the role's only request, so that no other answer can come first.
 

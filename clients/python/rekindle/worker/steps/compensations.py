@@ -1,4 +1,4 @@
-"""Undoes the steps of a session that is stopping.
+"""Defines `Compensation`, a step's undo function with its arguments: how it is stored, restored, and called when the session stops.
 
 If an `after` branch ends a round while a step with a compensation runs, a later success is compensated immediately.
 """

@@ -1,4 +1,4 @@
-"""Saves functions with their arguments, for another process to call.
+"""Encodes functions with their arguments and captured variables, so that another process can call them, as to compensate a step.
 
 Stored values name `Packed` by this module's path, so it cannot move.
 

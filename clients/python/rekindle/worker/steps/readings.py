@@ -1,4 +1,5 @@
-"""Decides whether a compensation gets its live values or the recorded ones, and pauses rather than guess.
+"""Decides whether a compensation gets its variables as they are now or as recorded when its step ended. If they differ and nothing declares
+which to use, it pauses the session rather than guess.
 
 The step's own declaration comes first, then the reading that is stored with its outcome, then that of the app.
 Without any, the step's result and arguments are the recorded ones, and a change in another value pauses the session.

@@ -1,4 +1,4 @@
-"""Digests all that a step asks for, so that the agent recognises an equal request after a rollback.
+"""Digests a step's function and arguments, so that after a rollback the agent recognises an equal call and can reuse its outcome.
 
 Data counts by value, whatever the order of its keys or members. An object of the process counts by its name, and a
 connection or lock by its type. Any other value makes the request opaque. Journals store the result, so it must not change.

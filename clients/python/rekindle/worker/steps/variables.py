@@ -1,4 +1,4 @@
-"""Finds the arguments and captured variables that a compensation gets besides its step's result, by their names in the app."""
+"""Finds, compares and replaces the arguments and captured variables that a compensation gets besides its step's result, by their names."""
 
 from __future__ import annotations
 

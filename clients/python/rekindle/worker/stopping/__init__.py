@@ -1,1 +1,1 @@
-"""What ends a call early: a stop of the session, a cancelled caller, a timer of asyncio or the end of the worker."""
+"""Holds the code for calls and tasks that end early: at a session's stop, a caller's cancellation, a timeout or the end of the worker."""

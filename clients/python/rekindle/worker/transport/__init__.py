@@ -1,4 +1,4 @@
-"""Frames to and from the agent, and the event loop that carries them."""
+"""Holds the worker's lowest layer: the frames to and from the agent, shared memory, leases, and helpers for the event loop."""
 
 from typing import Any
 

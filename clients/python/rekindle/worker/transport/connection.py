@@ -1,4 +1,4 @@
-"""Frames on the socket to the agent.
+"""Reads and writes the frames on a worker's socket to the agent, and passes large bodies through shared memory.
 
 The socket is used directly, because asyncio's transports copy large writes into their own buffer.
 """

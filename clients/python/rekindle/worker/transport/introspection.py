@@ -1,4 +1,6 @@
-"""Questions about the event loop for which asyncio has no public API. No other module uses its private attributes."""
+"""Inspects and drives the event loop where asyncio has no public API, mainly to tell what a role's tasks wait for. No other module uses
+asyncio's private attributes.
+"""
 
 from __future__ import annotations
 

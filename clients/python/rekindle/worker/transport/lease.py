@@ -1,4 +1,6 @@
-"""Tracks the lease of one connection to an agent: an attached worker's time-limited permission to run steps."""
+"""Tracks the lease of one connection to an agent: an attached worker's time-limited permission to run steps. When a permission ends, this
+module cancels its async steps and lets no further step start.
+"""
 
 from __future__ import annotations
 

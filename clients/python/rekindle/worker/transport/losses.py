@@ -1,5 +1,5 @@
-"""Finds the steps and children that succeeded but whose results no code has taken, as beside a failed branch of
-`gather`.
+"""Finds the steps and children that succeeded but whose results no code has taken, as beside a failed branch of `gather`, so that the agent
+can list them for an operator.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""What a checkpoint saves, and how a restored role returns to it."""
+"""Holds the code that saves a role's checkpoints, and that brings a restored role back to its checkpoint, even after an edit."""

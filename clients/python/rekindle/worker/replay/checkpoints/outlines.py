@@ -1,4 +1,4 @@
-"""Describes a function by its statements, so that one of them can be found again after an edit."""
+"""Describes a function by digests of its statements, so that a statement which a checkpoint names can be found again after an edit."""
 
 from __future__ import annotations
 

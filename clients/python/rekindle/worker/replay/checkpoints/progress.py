@@ -1,4 +1,4 @@
-"""The counters behind step keys, `ctx.random` and `ctx.uuid`, and the checkpoints that carry them.
+"""Keeps the counters behind step keys, `ctx.random` and `ctx.uuid`, and encodes and restores the checkpoints that carry them.
 
 A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
 repeats the `ctx.checkpoint` call that saved, at the head of its loop; that call does not count a second time. After

@@ -1,4 +1,6 @@
-"""Decides whether a line of a restored role runs before it is back at its checkpoint, even after an edit."""
+"""Decides whether a line of a restored role runs before it is back at its checkpoint, even after an edit. Such a line must get the same
+random values and times as in the first run.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A role's values of `uuid4` and the `random` module.
+"""Derives a role's values of `uuid4` and the `random` module from the session's seed, so that a replay gets the same ones.
 
 They derive from the session's seed, the role's place among its steps and waits, and a count, and so need no record. A rollback or
 a fork renews them together with those of `ctx.uuid`, whose values they leave as they are.

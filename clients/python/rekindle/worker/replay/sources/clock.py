@@ -1,4 +1,4 @@
-"""A role's wall clock and its steady clock.
+"""Implements `time.time()` and `time.monotonic()` for a role. It records or predicts each reading, so that a replay gets the same times.
 
 The first run gets the real time, and records it in a memo. A reading is identified by the role's logical time and a count. One without
 a record is *predicted*: it is the latest of the logical time, the deadlines of the timers that have fired, and the previous reading.
