@@ -1,4 +1,4 @@
-//! Compiles the protocol buffers in pure Rust: no `protoc` is needed.
+//! Generates the Rust code for the gRPC messages and services from the `.proto` files, in pure Rust: no `protoc` is needed.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Batches of messages between an agent and the leader, cut into pieces that fit any gRPC message limit.
+//! Cuts batches of messages between an agent and the leader into pieces that fit any gRPC message limit, and reassembles them.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

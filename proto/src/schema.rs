@@ -1,4 +1,5 @@
-//! The descriptors of all methods and messages, for code that works on encoded messages.
+//! Indexes the protobuf descriptors of all methods and messages, for code that works on encoded messages, such as the masking of replies.
+//! It also counts a request's list and map items, so that one with too many is refused before it is decoded.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;

@@ -1,4 +1,5 @@
-//! Writes the edit that repairs a protocol. Each edit is found by search, and is checked before it is offered.
+//! Groups the modules that suggest an edit to a protocol's source: `on demand` or `external` roles that make it valid, or `patch` blocks
+//! that keep an earlier version. Each edit is found by search, and is checked before it is offered.
 
 mod alignment;
 mod conversation;

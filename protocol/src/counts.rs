@@ -1,4 +1,4 @@
-//! Counts the messages that a role has exchanged with each of its peers.
+//! Defines `Counts`, a sparse map that holds how many messages a role has exchanged with each of its peers.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Decides whether a session that is not running can move to another protocol.
+//! Decides whether a session that is not running can move to a changed protocol, and computes its roles' positions in that protocol.
 //!
 //! A session *fits* if its position is one that the new protocol could have reached:
 //! 1. each role's messages since its checkpoint are a path of its new machine, which ends there if the role has returned;

@@ -1,4 +1,4 @@
-//! A global protocol as a picture: a message sequence chart in SVG, a Graphviz digraph, a listing, JSON.
+//! Defines `Graph`, the drawable form of a protocol, and renders it as an SVG sequence chart, a Graphviz digraph, a listing or JSON.
 //!
 //! The protocol is drawn with its calls inlined, so the interaction numbers match those in state names. Names must
 //! resolve, but a protocol that fails the checks can still be drawn.

@@ -1,4 +1,4 @@
-//! Deliberate bugs, injected to verify that the simulation in `jepsen-tests` detects them.
+//! Lists the deliberate bugs that tests can switch on, to verify that the simulation in `jepsen-tests` detects them.
 //!
 //! Invariant: no release contains them. They exist only with the `mutants` feature, which only tests enable; without
 //! it, every check here is `false` at compile time.

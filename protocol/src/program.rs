@@ -1,4 +1,4 @@
-//! A protocol source with everything that it imports, parsed and with its names resolved.
+//! Defines and loads `Program`, a protocol source with everything that it imports, parsed and with its names resolved.
 
 mod families;
 mod imports;

@@ -1,4 +1,4 @@
-//! What a token that cannot read values may call, and what it sees of the replies.
+//! Decides which RPCs a token that cannot read values (such as payloads) may call, and removes those values from its replies and errors.
 //!
 //! Invariant: only what is listed here passes, so a new method is refused and a new field is hidden. A hidden text or payload becomes a
 //! placeholder, and any other hidden field is omitted.

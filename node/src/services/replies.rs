@@ -1,5 +1,5 @@
-//! Masks the values in each gRPC reply that the caller's token may not see, in one place, so that no handler can omit
-//! that.
+//! Wraps a gRPC service to finish each reply in one place, so that no handler can omit a step: it hides the values that the caller's token
+//! may not see, masks the tokens of callbacks, and completes the call's entry in the audit log.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
 //! Notifies agents' streams, watching clients and the leader's scheduler of the changes that applied log entries make to apps and sessions.
+//! It also tracks which connected agents take sessions, and which workers they have.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

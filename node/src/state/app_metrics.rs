@@ -1,4 +1,4 @@
-//! The metrics of each app: its unfinished sessions, its queue, its steps, its recoveries, its dead letters and its orphaned steps.
+//! Collects each app's Prometheus metrics: its unfinished sessions, queue, steps, recoveries, dead letters and orphaned steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};

@@ -1,4 +1,5 @@
-//! The agents through which the leader reaches the blob store, and the uploads that it has yet to commit.
+//! Tracks the agents' streams through which the leader reaches the blob store, and protects uploads from garbage collection until the
+//! leader has committed them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

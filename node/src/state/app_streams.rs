@@ -1,4 +1,4 @@
-//! The recent provisional output of application sessions, in the leader's memory.
+//! Buffers the recent provisional output of app sessions, which a rollback may still retract, in the leader's memory for streaming clients.
 //!
 //! All sessions draw their cursors from one counter, so one cursor is also a position in the merged stream of a family. Once a rollback
 //! has replaced a child, the readers above it get retractions in place of the events of that child and its descendants.

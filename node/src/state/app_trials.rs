@@ -1,5 +1,5 @@
-//! The pending trials of one agent: test replays of a session against another revision. They are not in the log, and
-//! end with the agent's stream.
+//! Tracks the pending trials of one agent: test replays that show whether a session can move to another revision. They are not in the log,
+//! and end with the agent's stream.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

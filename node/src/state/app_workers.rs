@@ -1,4 +1,5 @@
-//! What the leader knows about attached workers. None of it is replicated: agents repeat their part on each new stream.
+//! Holds what the leader knows about attached workers, and about its attempts to move sessions to another version of their code. None of it
+//! is replicated: agents repeat their part on each new stream.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

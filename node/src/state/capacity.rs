@@ -1,4 +1,5 @@
-//! How much this node can hold. As the leader, it rejects new sessions at these limits, so that its other sessions keep the space to finish.
+//! Decides whether this node has the disk space and memory for more sessions. As the leader, it rejects new sessions at these limits, so
+//! that its other sessions keep the space to finish.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

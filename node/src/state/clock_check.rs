@@ -1,5 +1,5 @@
-//! Tracks whether the leader has checked the apps' clock against real time since its election or the last jump of its
-//! own clock.
+//! Tracks whether the leader has checked the apps' clock against real time since its election or the last jump of its own clock, so that no
+//! timer starts on a wrong clock.
 //!
 //! Commands of applications wait for that. A timer that began on a clock that is behind would fire early once the clock is corrected.
 

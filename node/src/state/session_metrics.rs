@@ -1,4 +1,4 @@
-//! The metrics that show whether sessions need attention: how they finish, and how long they queue.
+//! Collects two Prometheus metrics for each app: its finished sessions by status, and how long its oldest queued session has waited.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

@@ -1,4 +1,4 @@
-//! A disk that encrypts every value. Its keys stay readable, and hold only indexes, numbers and hashes.
+//! Wraps the node's key-value storage, a `Disk`, to encrypt every value. Its keys stay readable, and hold only indexes, numbers and hashes.
 //!
 //! A value is bound to its table and key. Its plaintext ends with a byte that tells whether it is compressed. An empty value stays empty.
 

@@ -1,4 +1,5 @@
-//! Monitors free disk space.
+//! Monitors the node's free disk space and classifies it against a low and a critical limit, so that the node can reject writes before its
+//! disk is full.
 //!
 //! Below the low limit, a node accepts only the commands that free space, and transfers its leadership. Below the critical limit, it also
 //! rejects the leader's entries. Votes and log metadata are small and still written, so the node remains a responsive

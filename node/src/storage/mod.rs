@@ -1,4 +1,4 @@
-//! Durable storage: ordered tables of keys and values behind the [`Disk`] trait.
+//! Defines the [`Disk`] trait, a node's durable storage of ordered key-value tables, and groups the modules that implement and guard it.
 //!
 //! Production uses [`rocks`]; a simulation substitutes a model with synced and unsynced writes. Everything above (log,
 //! vote, snapshots) is written against the trait.

@@ -1,4 +1,5 @@
-//! Stores the large records of offloaded sessions in chunks, so that a session's next record writes only what has changed.
+//! Stores the large records of offloaded sessions (waiting ones that were moved from memory to disk) in chunks, so that a session's next
+//! record writes only what has changed.
 //!
 //! Callers read and write whole records. The contents decide where a chunk ends, so an insertion changes only the chunks around it.
 //!

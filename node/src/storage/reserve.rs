@@ -1,4 +1,4 @@
-//! A file that reserves disk space for the node, and holds the reason for its last exit.
+//! Manages a file that reserves space so that the node can restart on a full disk. The file also holds the reason for its last exit.
 //!
 //! Opening the database needs free space, so a node could not even start on a disk that other programs have filled. The
 //! reserve is released for that, and allocated again when there is space.

@@ -1,4 +1,4 @@
-//! A file beside the database that records how far it was synced.
+//! Records in a file beside the database how far it was synced, so that a restarting node can detect the loss of acknowledged writes.
 //!
 //! A truncated write-ahead log looks like a crash during a write: the database opens without error, and acknowledged
 //! data is gone. The mark distinguishes the two. It is written after each sync but not synced itself, so after a power

@@ -1,4 +1,4 @@
-//! Converts requests about agents to commands.
+//! Converts the requests to cordon or drain an agent, or to declare it lost, to state machine commands, and parses request ids.
 
 use rekindle_statemachine::command::{Command, Duty};
 use rekindle_statemachine::ids::{AgentId, RequestId};

@@ -1,4 +1,4 @@
-//! A session's timeline as clients see it: one row for each step with its attempts, message, signal, timer, child, branch and recovery.
+//! Builds a session's timeline for clients: one row for each step with its attempts, message, signal, timer, child, branch and recovery.
 
 use std::collections::BTreeMap;
 

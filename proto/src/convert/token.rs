@@ -1,4 +1,4 @@
-//! Client tokens: the requests that create and revoke them, and their listing.
+//! Converts the gRPC requests that create and revoke client tokens to state machine commands, and stored tokens to rows of a listing.
 
 use rekindle_statemachine::access::{Access, Permission, TokenDigest};
 use rekindle_statemachine::command::Command;

@@ -1,4 +1,5 @@
-//! Finds the statements that a protocol adds to or removes from an earlier one, of which only the compiled form (its network) is kept.
+//! Finds the statements that a protocol adds to or removes from an earlier one, of which only the compiled form (its network) is kept. The
+//! suggested `patch` blocks are made from these differences.
 //!
 //! Each statement is either played in the old network or counted as added, and a message or a branch of the old network may be counted as removed.
 //! The result has the fewest such differences that the search finds.

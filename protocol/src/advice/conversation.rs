@@ -1,4 +1,5 @@
-//! Steps through a compiled protocol one statement at a time, with every message delivered at once.
+//! Steps through a compiled protocol one statement at a time, with every message delivered at once, so that an earlier protocol can be
+//! compared with a changed source to suggest `patch` blocks.
 
 use std::collections::BTreeSet;
 

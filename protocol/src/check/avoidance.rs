@@ -1,4 +1,4 @@
-//! Decides whether a role can be starved: whether a loop can repeat without it while it still has something to do.
+//! Decides whether a loop can repeat without a role that still has something to do. If none can, the search for starving roles is skipped.
 
 use crate::components::components;
 use crate::global::flow::{Flow, Step};

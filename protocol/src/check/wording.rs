@@ -1,4 +1,4 @@
-//! Formats the findings that several checks share.
+//! Words the errors that several protocol checks share: a role never finishes, a role starves, or a check exceeds its bound.
 
 use std::collections::BTreeSet;
 

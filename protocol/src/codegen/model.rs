@@ -1,4 +1,4 @@
-//! A language-independent model of a role's API: its machine, with the generated names.
+//! Builds the language-independent model from which a role's typed API is generated: its states and messages, with their generated names.
 
 use std::collections::{BTreeMap, BTreeSet};
 

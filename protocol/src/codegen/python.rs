@@ -1,4 +1,4 @@
-//! Python for mypy: a class for each state and for each message that is received.
+//! Generates a role's typed Python API, which mypy checks: a class for each state and for each message that is received.
 
 use super::layout::{Bracketed, Code};
 use super::model::{END, Field, Message, Model, StateModel};

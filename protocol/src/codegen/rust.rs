@@ -1,4 +1,4 @@
-//! Generates rustfmt-formatted Rust: a struct for each state, which its events consume.
+//! Generates a role's typed API as rustfmt-formatted Rust: a struct for each state, which its sends and receives consume.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Payload types: the JSON shape that a type declaration describes.
+//! Parses a protocol's payload type declarations into JSON shapes, from which the code generators choose the target language's types.
 //!
 //! Every schema understands `number`, `integer`, `string`, `boolean`, `null` and their names in common languages,
 //! `[T]`, `[T, U]` and `{string: T}`; `<rust>` also understands a type path. Any other declaration means an arbitrary

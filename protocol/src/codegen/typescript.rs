@@ -1,4 +1,4 @@
-//! A class for each state of each role of an app, so that `tsc` rejects a program that breaks the protocol.
+//! Generates TypeScript with a class for each state of each role of an app, so that `tsc` rejects a program that breaks the protocol.
 //!
 //! The classes build on `clients/typescript/src/typed.ts`.
 

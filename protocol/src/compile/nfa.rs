@@ -1,4 +1,5 @@
-//! A role's non-deterministic machine during projection. Silent moves replace the interactions in which the role takes no part.
+//! Builds a role's non-deterministic state machine during projection, and determinises it. Silent moves replace the interactions in which
+//! the role takes no part.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,4 +1,4 @@
-//! Detects races in which a role enters the wrong branch because any lane's first message may arrive first.
+//! Detects races in which a role enters the wrong branch of a choice, because the messages of parallel senders may arrive in any order.
 //!
 //! The other checks treat gathers and lanes in index order, so a role learns of a choice from the first member. In a network any member may
 //! be first, and after a quorum or in lanes a sender may be further ahead than index order allows. This check uses a condition that is

@@ -1,5 +1,5 @@
-//! Replays a session's journals through its old protocol, to recover the labels of their messages, which journals do
-//! not store.
+//! Replays a session's journals through its old protocol, to recover the labels of their messages, which journals do not store. The check
+//! that the session can move to a new protocol needs them.
 
 use std::collections::BTreeMap;
 

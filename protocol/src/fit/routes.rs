@@ -1,4 +1,5 @@
-//! Finds the paths of a role's state machine around one checkpoint, and how often each contains a message.
+//! Counts how often a message can occur on the paths of a role's state machine before and after one checkpoint. This shows whether a
+//! changed protocol has moved the message across that checkpoint.
 
 use std::collections::{HashMap, VecDeque};
 

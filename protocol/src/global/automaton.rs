@@ -1,4 +1,4 @@
-//! A global protocol as one automaton whose events are whole messages.
+//! Converts a global protocol to one automaton whose events are whole messages, for the check that the protocol is implementable.
 //!
 //! This is the form in which implementability is defined (Li, Stutz, Wies, Zufferey: *Complete Multiparty Session Type
 //! Projection with Automata*, CAV 2023): in each state one role decides, and its events are told apart by receiver and

@@ -1,4 +1,4 @@
-//! The control flow of a global protocol: points, and the interactions that lead from one to the next.
+//! Builds the control flow graph of a global protocol for the checks: its points, and the interactions that lead from one to the next.
 //!
 //! The parts of a `par` run concurrently, but are represented here like the branches of a choice.
 

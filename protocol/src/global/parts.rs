@@ -1,4 +1,4 @@
-//! Finds the lanes of a `par`, and extracts pieces of a protocol as standalone protocols.
+//! Finds the independent parts (lanes) of a `par`, and extracts pieces of a protocol as standalone protocols, to be checked separately.
 //!
 //! *Lanes* are the parts of a `par` in which no two parts use the same channel.
 

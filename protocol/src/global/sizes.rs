@@ -1,4 +1,4 @@
-//! The size of each role family of a protocol: fixed in the source, given from outside, or chosen for a check.
+//! Resolves the number of members of each role family: fixed in the source, given from outside, or chosen for a check.
 
 use std::collections::{BTreeMap, HashMap};
 

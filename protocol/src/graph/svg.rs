@@ -1,4 +1,4 @@
-//! Renders a picture as SVG.
+//! Renders a protocol's message sequence chart as SVG, from its finished layout.
 //!
 //! The document is self-contained, and its style sheet follows the light or dark color scheme. Coordinates are whole
 //! pixels, so the same protocol gives the same bytes everywhere.

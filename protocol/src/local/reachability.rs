@@ -1,4 +1,4 @@
-//! Check 6, second half: nothing follows a `continue`, or a loop or choice that may still repeat.
+//! Finds a protocol's unreachable statements: those after a `continue`, or after a loop or choice that may repeat (check 6, second half).
 //!
 //! Decided on each role's projection, so that roles which take no part in a loop may continue after it.
 

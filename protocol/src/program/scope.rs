@@ -1,4 +1,4 @@
-//! The scope of each module: its own declarations and protocols, and those of the modules it imports.
+//! Builds the scope in which each Scribble module's names resolve: its own declarations and protocols, and those of the modules it imports.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};

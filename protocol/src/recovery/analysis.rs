@@ -1,4 +1,4 @@
-//! Estimates the average cost of a crash before anything runs.
+//! Estimates how much work a crash makes a protocol's roles redo on average, by simulation, before anything runs.
 //!
 //! The protocol is simulated repeatedly, with random choices and delays from fixed seeds. At points spread over each
 //! run, every unfinished role is assumed to crash, and the recovery line shows which roles roll back and how many

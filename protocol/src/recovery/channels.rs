@@ -1,4 +1,5 @@
-//! Indexes a run's sends and receives by channel, at a cut that only moves backwards.
+//! Indexes a run's sends and receives by channel for the computation of the recovery line, which moves the roles' positions (the cut) only
+//! backwards and asks which messages are in transit there.
 //!
 //! Positions are counted from the bases of the histories here, messages from the start of the session.
 //!

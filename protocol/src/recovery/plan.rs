@@ -1,4 +1,4 @@
-//! `protocol plan`: the recovery line of a run that is described in JSON.
+//! Implements `protocol plan`: reads a run and its failures from JSON, validates them, and computes the recovery line.
 //!
 //! The input names the protocol, the retention, the mode and checkpoints of each role, what each role has done, and
 //! which roles failed. All keys are required but `retention` (then `retained`), `roles` and `forgotten`; a role left

@@ -1,4 +1,4 @@
-//! Recovery points: the positions at which a role may resume.
+//! Computes a role's recovery points, the positions at which it may resume, from its recovery mode, checkpoints and history.
 
 use std::collections::BTreeSet;
 

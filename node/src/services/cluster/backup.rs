@@ -1,4 +1,4 @@
-//! `SaveCluster`: streams a backup of the whole state.
+//! Implements the `SaveCluster` RPC, which streams a backup of the cluster's whole state to a client.
 
 use std::io;
 

@@ -1,5 +1,5 @@
 //! Implements the `Identity` gRPC service, which describes this node and its cluster to peers that do not know yet whether they may
-//! participate in Raft.
+//! participate in Raft. It also accepts the identity of a new cluster from the peer that founds it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Tracks which encryption key each node and agent uses, for the cluster's verdict, its metrics and the agents' rotation of the blob store.
+//! Tracks which encryption key each node and agent uses, for the cluster's health verdict, its metrics and the agents' rotation of the blob
+//! store's keys. It also refuses nodes and agents that would join an encrypted cluster without a key.
 //!
 //! Invariant: an encrypted leader admits no new member without a key. A node never starts without its key again, so no state records this.
 

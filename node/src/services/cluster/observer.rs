@@ -1,4 +1,4 @@
-//! A read-only view of a running node: its metrics and readiness.
+//! Implements `Observer`, a read-only handle to a running node: its metrics, readiness, Raft status, log entries and recoveries.
 //!
 //! Invariant: an observer holds only a weak reference, because a stopping node waits until its log is released.
 

@@ -1,4 +1,4 @@
-//! The RPCs that create, revoke and list client tokens.
+//! Implements the RPCs that create, revoke and list the access tokens of clients.
 
 use rekindle_proto::convert::{request, token};
 use rekindle_proto::status::RequestError;

@@ -1,4 +1,5 @@
-//! Receive validity: while a role should receive from one peer, no expected message from another can arrive first.
+//! Checks receive validity, a condition for a protocol to be implementable: while a role should receive from one peer, no expected message
+//! from another can arrive first.
 
 use std::collections::{BTreeSet, HashSet};
 

@@ -1,5 +1,5 @@
 //! Computes which states of the protocol a role considers possible at each point, by the subset construction over the protocol with the
-//! other roles' events erased.
+//! other roles' events erased. This gives the role's state machine, and shows whether the role always knows enough to send.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

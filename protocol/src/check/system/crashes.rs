@@ -1,4 +1,4 @@
-//! Models permanent crashes as machines that may stop at any point.
+//! Adds a crash transition to the state machines of unreliable roles, so that the search for deadlocks covers permanent crashes.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! Explores a [`System`] with partial-order reduction.
+//! Explores the states that the roles of a [`System`] can reach together, with partial-order reduction, to find faults such as deadlocks
+//! and the endless loops in which a role may starve.
 //!
 //! * If the next events of one member commute with everything that the others can do, only those are taken.
 //! * Configurations with a single successor are not stored, except at loop heads, so a long sequence costs no memory.

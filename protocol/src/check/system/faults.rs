@@ -1,4 +1,4 @@
-//! Detects the safety faults of one global state, such as a deadlock. All are stable: only a crash can remove one.
+//! Detects deadlocks, unexpected messages and orphan messages in one global state. All are stable: only a crash can remove one.
 
 use std::collections::HashSet;
 

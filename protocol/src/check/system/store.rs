@@ -1,4 +1,4 @@
-//! The set of visited configurations: one flat array with an open-addressing hash index.
+//! Stores the global states that the search for deadlocks has visited, in one flat array with an open-addressing hash index.
 
 use std::hash::{BuildHasher, RandomState};
 

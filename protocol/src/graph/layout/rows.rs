@@ -1,4 +1,4 @@
-//! Lays out the rows of a picture, once its lifelines are positioned.
+//! Places the arrows and frames of a protocol's sequence chart from top to bottom, once the roles' lifelines are positioned.
 
 use super::{
     ArrowLine, Extent, FrameBox, HEAD_HEIGHT, Jump, Lifeline, MARGIN, MAX_HEADING, MAX_LABEL, MAX_TITLE, PADDING,

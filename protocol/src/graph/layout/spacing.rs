@@ -1,4 +1,4 @@
-//! Computes the tightest spacing of lifelines that satisfies all distance constraints, from left to right.
+//! Computes the tightest spacing of a sequence chart's lifelines that satisfies all distance constraints, from left to right.
 
 use super::{Columns, MARGIN, PADDING};
 

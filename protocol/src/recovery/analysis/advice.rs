@@ -1,4 +1,4 @@
-//! Tries each single change to a deployment, to find the one that makes crashes cheapest.
+//! Tries changes to a deployment file's recovery modes, retention and checkpoint interval, to find the one that makes crashes cheapest.
 //!
 //! A protocol does not show whether a worker has state. So `stateless` and `fresh_at_borders` are never advised: they
 //! always look cheapest, and they silently lose the state of a worker that has any.

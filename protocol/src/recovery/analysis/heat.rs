@@ -1,5 +1,5 @@
-//! Draws an analysis as a heat map, with a row per crash point and a column per role. The colour shows the depth of the
-//! rollback, and the number its frequency. A bar at the end of each row compares the work with restarting all roles.
+//! Draws the estimated cost of crashes as an SVG heat map, with a row per crash point and a column per role. The colour shows the depth of
+//! the rollback, and the number its frequency. A bar at the end of each row compares the work with restarting all roles.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! An analysis with names in place of numbers, as `-o json` prints it.
+//! Converts the estimated cost of a protocol's crashes to the form that `-o json` prints, with names in place of role and state numbers.
 
 use serde::Serialize;
 

@@ -1,4 +1,4 @@
-//! Parses events written as `peer!label` and `peer?label` into a path of the role's machine.
+//! Parses the events in the input of `protocol plan`, written as `peer!label` and `peer?label`, into a path of the role's machine.
 
 use crate::history::{Base, History};
 use crate::image::{Direction, Edge, Image, RoleId, State};

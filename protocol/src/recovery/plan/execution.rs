@@ -1,4 +1,4 @@
-//! Checks that the histories of a run are consistent with a single execution.
+//! Checks that the roles' histories in the input of `protocol plan` could all come from a single execution.
 
 use std::collections::{BTreeMap, VecDeque};
 

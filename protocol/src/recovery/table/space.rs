@@ -1,4 +1,5 @@
-//! Explores the configurations that a group of communicating roles can reach: their states and the contents of their channels.
+//! Explores the configurations that a group of communicating roles can reach: their states and the contents of their channels. The exact
+//! rows of the recovery table are computed from them.
 //!
 //! Invariants
 //! * a configuration's predecessors are all that reach it in one event, so every walk back from it is a real run;

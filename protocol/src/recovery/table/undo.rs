@@ -1,4 +1,5 @@
-//! Computes the rollback that a failure causes, by searching backwards through the histories that can lead to a configuration.
+//! Computes one row of a recovery table: the worst rollback that a role's failure in a given state can cause. It searches backwards through
+//! the histories that can lead there.
 //!
 //! A node consists of a configuration, the roles that have failed or rolled back so far, and *claims*: assumptions that
 //! a role's last event was a certain send, whose message has been received. An obligation names the role that must roll

@@ -1,4 +1,4 @@
-//! Moves the details and journals of old sessions from the history store to the blob store, many sessions to a [`Segment`].
+//! Selects and packs the details and journals of old sessions that the leader moves to the blob store, many sessions to a [`Segment`].
 //!
 //! The leader reads the records with [`Page::read`], uploads each [`Draft`], and proposes an [`Archive`]. That replaces each session's
 //! details by the segment's reference. Summaries, the index and chunks of outputs stay in the history store.

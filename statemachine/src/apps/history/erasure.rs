@@ -1,4 +1,4 @@
-//! Replaces finished sessions by tombstones.
+//! Erases the data of finished sessions by replacing them with tombstones, and records which blob stores may hold the cluster's data.
 //!
 //! A tombstone is a session's index entry and a summary without its values. It expires when the session would have, so that a retried start
 //! does not run again. Removing the values from files is left to each node, and to the blob store's garbage collection.

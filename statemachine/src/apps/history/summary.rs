@@ -1,4 +1,5 @@
-//! The records that the history keeps of a session. Clients see an unfinished session in the same form.
+//! Defines and builds a session's `Summary`, its row in a listing, and its `Details`. The history keeps these records of a finished
+//! session, and clients see an unfinished one in the same form.
 
 use std::collections::{BTreeMap, BTreeSet};
 

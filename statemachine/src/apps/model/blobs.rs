@@ -1,4 +1,5 @@
-//! Values that are too large for the log. They are in the agents' blob store, and a small [`Reference`] takes their place.
+//! Defines the blob name and the small [`Reference`] that take the place of a value which is too large for the log, and which is therefore
+//! in the agents' blob store.
 //!
 //! Invariants
 //! * a blob is complete and synced before an entry refers to it;

@@ -1,5 +1,5 @@
-//! One step, timer, wait or child session, as the ledger records it. Its stored layout is in the
-//! [`codec`](crate::codec).
+//! Defines `Call`, the record of one step, timer, wait or child session, from which a rollback decides whether to reuse or undo it. Its
+//! stored layout is in the [`codec`](crate::codec).
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
