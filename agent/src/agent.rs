@@ -1,4 +1,4 @@
-//! The agent as a whole: configuration, start, shutdown.
+//! Defines `AgentConfig`, and starts, drains and shuts down an agent with its keeper, its server and its link to the leader.
 
 use std::ffi::OsString;
 use std::fmt;

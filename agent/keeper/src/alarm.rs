@@ -1,4 +1,5 @@
-//! A timer on the boot clock. Unlike a timeout, it fires as soon as a machine resumes that was suspended past its time.
+//! Implements the timer that wakes the keeper when the agent's lease ends. It uses the boot clock, so unlike a timeout, it fires as soon as
+//! a machine resumes that was suspended past its time.
 
 use std::sync::Arc;
 use std::time::Duration;

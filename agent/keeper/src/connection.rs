@@ -1,4 +1,4 @@
-//! The agent's end of the socket to the keeper.
+//! Implements the agent's end of the socket to the keeper: starts the keeper, sends it orders, and receives its events.
 
 use std::ffi::OsString;
 use std::fs::File;

@@ -1,5 +1,5 @@
-//! Cgroups (v2). Each worker gets one, which contains everything that it starts, even processes that leave its session
-//! or clear their environment. A worker with its descendants is called a *unit*.
+//! Creates, freezes, kills and removes the workers' cgroups (v2). Each worker gets one, which contains everything that it starts, even
+//! processes that leave its session or clear their environment. A worker with its descendants is called a *unit*.
 //!
 //! They are created as `rekindle-PID-TIME/NUMBER` below the agent's original cgroup, if permitted; the guard creates
 //! the first component. Guard and keeper hold a lock on it, so an unlocked one is a leftover, which the next guard

@@ -1,5 +1,6 @@
-//! The keeper's main loop. One thread decides, one reads from the agent, one watches the guard, one waits for the
-//! end of the lease, and one per process starts it and waits for its exit.
+//! Implements the keeper's main loop, which starts and kills workers on the agent's orders, reports their exits, and freezes them while the
+//! lease is expired. One thread decides, one reads from the agent, one watches the guard (the keeper's parent), one waits for the end of
+//! the lease, and one per process starts it and waits for its exit.
 //!
 //! Invariants
 //! * no process runs past the end of the lease, except for the moment that it takes to stop it; the guard enforces

@@ -1,4 +1,4 @@
-//! Finds the program of a worker's command.
+//! Finds the executable of a worker's command in the deployment's directory, beside this binary or in `PATH`, or explains why it cannot.
 
 use std::ffi::OsStr;
 use std::fmt;

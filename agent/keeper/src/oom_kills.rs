@@ -1,4 +1,4 @@
-//! Tracks the host's count of OOM kills.
+//! Samples the host's count of out-of-memory (OOM) kills, so that the keeper can tell whether a worker was killed for lack of memory.
 //!
 //! The count does not identify the victim. A process is therefore considered OOM-killed only if it was killed at about
 //! that time, and not by the keeper.

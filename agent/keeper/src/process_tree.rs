@@ -1,4 +1,4 @@
-//! Reads the process tree from `/proc`.
+//! Finds processes and their descendants through `/proc`, and signals or kills them, so that nothing that a worker started outlives it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,4 +1,5 @@
-//! Freezes and thaws workers' processes, and detects those that a signal or their cgroup has stopped.
+//! Stops and resumes the workers' processes that are outside the keeper's cgroups with signals, for the time that the lease is expired. It
+//! also tells whether a signal or a cgroup has stopped a process.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The keeper on systems other than Linux, where it cannot start.
+//! Provides stubs of the keeper's interface for systems other than Linux. They fail with an error that says how else to run the app.
 
 use std::ffi::OsString;
 use std::fs::File;

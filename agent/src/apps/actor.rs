@@ -1,4 +1,5 @@
-//! The task that owns the engine: passes it inputs and executes its effects. The task waits only for inputs.
+//! Runs the task that owns the `Engine`, the agent's session logic without I/O. It passes in the leader's directives and the workers'
+//! frames, and performs the resulting actions, such as starting a worker or sending a report. The task waits only for inputs.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Publishes how many steps run in attached workers, and how many wait because those workers are at their `max_steps`.
+//! Sums up for the agent's metrics how many steps run in attached workers, and how many wait because those are at their `max_steps`.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! The resident memory of a worker, from `/proc`.
+//! Measures the resident memory of a worker and its descendants through `/proc`, so that it can be replaced at `restart_above`.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! One shared worker: starts it through the keeper, exchanges frames with it, and reports its end after its last frame.
+//! Supervises one hosted worker process: starts it through the keeper, exchanges frames with it, and reports its end after its last frame.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,4 +1,4 @@
-//! The messages between a session's roles, and their delivery.
+//! Buffers the messages between a session's roles, and delivers them when the receiver asks for them and the protocol allows it.
 
 mod buffers;
 mod draining;

@@ -1,4 +1,5 @@
-//! Tells a session that is being cancelled which journal format (*edition*) each role's worker writes.
+//! Tells a session that is being cancelled which journal format (*edition*) each role's worker writes, because the edition decides how the
+//! cancellation is delivered to that role.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Places instances in worker processes, writes to them, and handles their loss.
+//! Defines `Host`, which holds an agent's sessions and worker pools. It places role instances in worker processes, queues frames for them,
+//! aborts them, and handles the exit of their processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

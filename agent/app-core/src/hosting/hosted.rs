@@ -1,4 +1,4 @@
-//! What the agent keeps for each session that it hosts, and for each running instance of that session's roles.
+//! Defines what the agent keeps for each session that it hosts: which process runs each role's instance, and which versions may run it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Carries out what a session requests of its workers and of the leader.
+//! Carries out the actions that a session requests: starts or aborts a role's instance, writes a frame to it, or reports to the leader.
 
 use bytes::Bytes;
 use rekindle_protocol::mutants::Mutant;

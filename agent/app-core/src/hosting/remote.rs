@@ -1,4 +1,5 @@
-//! Tracks the roles of a session with `spread` that run on other agents, or wait for one.
+//! Applies the leader's placement of a session whose roles run on several agents (`spread`): starts the instances that wait for an agent,
+//! moves them off draining agents, and treats them as lost when their agent's permission to run them (*delegation*) ends.
 //!
 //! Invariant: a remote process counts as gone only when its agent has reported the exit, or its delegation has ended.
 

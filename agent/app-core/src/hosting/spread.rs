@@ -1,5 +1,5 @@
-//! For a session whose roles run on several agents: which other agent may run which role, and which roles still wait
-//! for one.
+//! Defines the state of a session whose roles run on several agents (`spread`): the roles that the leader has assigned to each other agent,
+//! and the instances that still wait for an agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 

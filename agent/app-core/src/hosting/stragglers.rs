@@ -1,4 +1,5 @@
-//! Steps whose code cannot be interrupted: tells them that their session is stopping, and keeps its key and permits until they end.
+//! Handles steps whose code cannot be interrupted, such as a thread: tells them that their session is stopping, keeps the session's
+//! concurrency key and permits until they end, and replaces their process if that takes longer than `abort_timeout`.
 //!
 //! Both need workers that run in real time, as the stall probes do.
 

@@ -1,4 +1,5 @@
-//! Decides between the return of a silent attached worker and the takeover of its work.
+//! Waits a limited time for an attached worker that has lost its connection while it ran steps. If it returns, the agent asks it for those
+//! steps' outcomes; otherwise their roles restart in another worker.
 //!
 //! An outcome still counts after that delay, until the role starts in another process. That is a *takeover*. If the
 //! step is not idempotent, the session lists it in `orphaned_steps` when it ends, unless a lookup finds its effect. If

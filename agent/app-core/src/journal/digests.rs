@@ -1,4 +1,4 @@
-//! The digests by which a replayed message or value is compared with the recorded one.
+//! Hashes messages and values, so that the journal can store only a digest and a replay can still be checked against it.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Labels the frames of a role that runs on another agent with their journal positions, so that the role can keep
-//! running if the session's own agent is lost.
+//! Produces the *marks* that tell another agent, which runs one of the session's roles, the journal positions of that role's start and
+//! checkpoints. With them, the role can keep running if the session's own agent is lost.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! Each role's recorded events, and the reports that make them durable.
+//! Keeps each role's journal of events in the agent's memory, and batches new records into the reports that the leader makes durable.
 
 pub(crate) mod digests;
 mod env;

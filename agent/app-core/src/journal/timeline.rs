@@ -1,4 +1,4 @@
-//! Collects the timeline entries of steps and messages until they are included in a report.
+//! Collects the entries of a session's timeline, which shows its steps and messages to operators, until they are reported to the leader.
 
 use std::collections::VecDeque;
 

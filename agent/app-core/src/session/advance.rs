@@ -1,4 +1,4 @@
-//! Advances the roles until none makes progress, and finds the next deadline.
+//! Implements a session's main loop: runs its roles until none makes progress, commits due checkpoints, and returns when to run again.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::flow::permits::Grant;

@@ -1,4 +1,5 @@
-//! Records which versions of attached workers have run a session's roles, and the deaths of those workers.
+//! Implements the `Session` methods that only attached workers need: they record which version has run a role and which workers have died,
+//! and add the rate and concurrency limits that a worker's service declares.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Routes the frames of a role's instance, and handles its failure or loss.
+//! Implements the `Session` methods that take a frame from a role's instance, and that pass its failure or loss on to the supervisor.
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;

@@ -1,4 +1,4 @@
-//! Starts an instance of each role whose start is due.
+//! Starts an instance of each role whose start or restart is due, and builds the `start` frame that tells its worker what to run.
 
 use rekindle_protocol::network::Family;
 use rekindle_statemachine::apps::model::Labels;

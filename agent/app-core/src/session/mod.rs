@@ -1,4 +1,5 @@
-//! One application session on this agent: passes each input to the layer that handles it, and advances the roles.
+//! Defines `Session`, the state of one session on this agent, and the methods by which the engine passes it the leader's instructions and
+//! queries it. The submodules start, advance and stop its roles.
 //!
 //! On one agent, a role's next instance starts only after the previous one has confirmed `abort` or its process has exited.
 

@@ -1,4 +1,4 @@
-//! Writes the error for a role that breaks its protocol, or whose replay differs from its journal.
+//! Checks a role's send against its protocol, and writes the error for a forbidden send or for a replay that differs from its journal.
 
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Network, Transition, declared_name};

@@ -1,4 +1,5 @@
-//! Runs one instance of a role against the protocol and the role's journal.
+//! Advances one instance of a role until it is blocked or has ended: replays its journal, then checks its new sends against the protocol,
+//! records them, and answers its requests for messages, steps and timers.
 
 mod replay;
 

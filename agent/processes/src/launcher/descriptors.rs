@@ -1,4 +1,5 @@
-//! How many files this process may have open. Each worker takes three, so many workers need more than the usual limit.
+//! Raises the agent's limit on open files, and refuses to start a worker that would use up the last ones. Each worker takes three, so many
+//! workers need more than the usual limit.
 
 use std::io;
 use std::os::fd::AsRawFd;

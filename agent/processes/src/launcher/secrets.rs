@@ -1,4 +1,4 @@
-//! Reads the values of a role's secrets, which only its host knows.
+//! Reads the value of a role's secret from a file, an environment variable or an env file on the agent's host, which alone knows it.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Routes worker logs: their standard error and their `log` lines.
+//! Splits workers' output into log lines, and defines the sink that receives those and their `log` lines, by default for `tracing`.
 
 pub mod rate_limit;
 pub mod secrets;

@@ -1,4 +1,4 @@
-//! Workers that connect to this agent from their owners' processes. They are not trusted.
+//! Serves the connections of attached workers, which connect to this agent from their owners' processes. They are not trusted.
 
 mod bridge;
 mod connection;

@@ -1,4 +1,5 @@
-//! Proves the death of a worker that shares this agent's kernel and pid namespace, so that its steps need not wait for a takeover.
+//! Watches `/proc` for the death of an attached worker that shares this agent's kernel and pid namespace, so that another worker can take
+//! over its steps without the usual delay.
 
 use std::fs;
 use std::io::ErrorKind;

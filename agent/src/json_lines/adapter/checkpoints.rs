@@ -1,4 +1,4 @@
-//! Decides where a worker saves its state, and passes its checkpoints on.
+//! Decides when a worker that speaks JSON lines saves its state, and turns what it saves into checkpoint frames for the agent.
 //!
 //! A worker saves at the borders that `checkpoint_every` selects, and when the agent asks for it. Only the latter checkpoints answer the
 //! agent's request. The others stay in its memory, where they bound the work that a crash repeats.

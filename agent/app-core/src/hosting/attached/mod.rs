@@ -1,4 +1,5 @@
-//! Workers that run in their owners' processes. The agent can neither start nor kill one, so instances wait for a worker and for its lease.
+//! Defines the agent's state for attached workers, which run in their owners' processes: their connections, and the role instances that
+//! wait for one. The agent can neither start nor kill such a worker, so instances wait for a worker and for its lease.
 //!
 //! Invariant: the frames of a connection that has ended are ignored. Its instances without grants count as running until the worker confirms
 //! their end or its lease expires.

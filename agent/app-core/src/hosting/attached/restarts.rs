@@ -1,4 +1,5 @@
-//! Remembers why a role was restarting when its session left the agent because no attached worker could run it.
+//! Remembers why a role was restarting when its session left the agent because no attached worker could run it, so that the role's next
+//! instance still learns the reason if the session returns here.
 
 use std::collections::BTreeMap;
 

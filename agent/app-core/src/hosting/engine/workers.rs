@@ -1,4 +1,4 @@
-//! Implements the `Engine` methods by which the agent reports on attached workers, for example that one has connected or is draining.
+//! Implements the `Engine` methods that add, drain and disconnect attached workers, which the agent calls as their connections change.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

@@ -1,4 +1,5 @@
-//! The processes of one revision that are loaded in advance: standbys for a role, and one general spare for the roles without any.
+//! Decides how many spare worker processes a revision loads in advance, and when, so that a role starts or restarts without waiting for its
+//! app to load. The spares are standbys for a role, and one general spare for the roles without any.
 
 use std::collections::BTreeMap;
 

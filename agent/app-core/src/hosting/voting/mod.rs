@@ -1,4 +1,5 @@
-//! Runs several copies of a role on the same inputs, and presents them to the session as one instance.
+//! Runs several copies of a role (`replicas`) on the same inputs, and presents them to the session as one instance that does what their
+//! majority does. A copy that crashes or disagrees is restarted.
 //!
 //! Invariants
 //! * the session receives a frame only after a majority has sent it, except for `log` and the frames of a running step;

@@ -1,4 +1,5 @@
-//! One running copy of a replicated role, and how many of the agreed frames it has processed.
+//! Drives one running copy of a replicated role: passes it the inputs that all copies get, and checks the frames that it sends against
+//! those on which the majority has agreed.
 
 use std::collections::{BTreeMap, VecDeque};
 

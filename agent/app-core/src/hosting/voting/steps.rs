@@ -1,4 +1,5 @@
-//! The steps of a replicated role. One copy runs each; the others receive its result as they would on replay.
+//! Tracks the pending steps of a replicated role, so that only one copy runs each, and another takes it over after a crash. The others
+//! receive its result as they would on replay.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Groups the calls that may be equal, so that a request is compared with few of them.
+//! Computes an index key from a call's role, kind, name and arguments, so that the search for an equal earlier call compares only few.
 
 use std::collections::{BTreeMap, BTreeSet};
 

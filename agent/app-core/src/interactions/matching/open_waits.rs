@@ -1,4 +1,5 @@
-//! Finds the signals, timers and messages for which an earlier run of a role was waiting, and when each of those waits ends by itself.
+//! Finds the signals, timers and messages for which an earlier run of a role was waiting, and when each of those waits ends by itself, so
+//! that the agent can detect a replay that skips one.
 //!
 //! A wait with a signature has a call in the ledger. For the others, and for a `receive`, the agent keeps a memo that names their code.
 

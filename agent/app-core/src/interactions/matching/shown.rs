@@ -1,5 +1,5 @@
-//! Compares the outputs, published values, labels and replies of a replay with those that clients have seen. Each has a memo with its
-//! digest.
+//! Compares the outputs, published values, labels and replies of a replay with those that clients have seen, and stops the replay if
+//! unedited code produces other ones. The digest of each is stored in a *memo*, a small record that is kept for later replays.
 //!
 //! An output is identified by its event, and a reply by its request. A published value has no event, and a restored role need not repeat
 //! it. So it is identified by the call that follows it, and of several values before one call only the last counts. The same holds

@@ -1,5 +1,5 @@
-//! Detects and ends a replay that makes no progress through its journal although its worker does not report it as blocked, as when one of
-//! its tasks polls or waits for a library's future.
+//! Times out a replay that makes no progress through its journal although its worker does not report it as blocked, as when one of its
+//! tasks polls or waits for a library's future. The agent then treats it as a replay that differs from its journal.
 //!
 //! The role may also be slow, as in a thread. So the replay stops early only if the role has made a call that the ledger lacks, and has
 //! had the time to repeat slow work. A heartbeat beside that work makes such calls.

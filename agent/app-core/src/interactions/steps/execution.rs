@@ -1,4 +1,5 @@
-//! Decides when a step that a role has requested may run, and tells the worker to run it.
+//! Decides when a step that a role has requested may run, records its start, and tells the worker to run it. It also tracks the attempts
+//! that have no outcome yet, so that the role's next instance knows which ones a crash has interrupted.
 
 mod outcomes;
 

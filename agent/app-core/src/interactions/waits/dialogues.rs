@@ -1,5 +1,5 @@
-//! Spares a person from answering a deployment file's worker twice. After a failure has rolled an external role back, its earlier answers
-//! count again for as long as it receives the same messages in the same order.
+//! Remembers the answers of an external role, so that a person is not asked twice in an app from a deployment file. After a failure has
+//! rolled that role back, its earlier answers count again for as long as it receives the same messages in the same order.
 //!
 //! The dialogues are only in the agent's memory. Without them, the person is asked again.
 

@@ -1,5 +1,5 @@
 //! Handles `ctx.link`: ties the URL that a role has requested to the next question that it sends to an external role (one that a person or
-//! a client plays), so that the question can be answered through that URL.
+//! a client plays), so that it can be answered through that URL. Refuses the link unless the protocol makes that question unambiguous.
 
 use std::collections::BTreeSet;
 

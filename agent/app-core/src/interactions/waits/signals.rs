@@ -1,4 +1,4 @@
-//! Delivers signals to a role with code, and reports the role's replies and published values for clients.
+//! Buffers signals and delivers them to the roles that wait for them, and reports those roles' replies, published values and callbacks.
 //!
 //! A wait for a signal is a timer that a signal can end first. The times in the log settle that race.
 

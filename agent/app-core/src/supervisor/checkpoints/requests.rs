@@ -1,4 +1,4 @@
-//! The coordinated checkpoint: serves an operator's request that the work of all roles so far becomes stable.
+//! Serves an operator's request for a coordinated checkpoint: asks the roles to checkpoint until no failure can undo their work so far.
 //!
 //! Each role's checkpoint is due at once, and no role stops. The request is fulfilled when the stable line has passed the positions that the
 //! roles had, and their new checkpoints are stored. A role that waits, or that may have no checkpoints, gets only a short time for the

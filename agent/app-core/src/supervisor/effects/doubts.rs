@@ -1,5 +1,6 @@
-//! Passes two kinds of step on to [`compensation`] although no rollback has undone them: those of a failing or cancelled session that may
-//! have acted without reporting a success, and those that succeeded too late for their caller and that their worker could not compensate.
+//! Hands two kinds of step to [`compensation`], to be undone although no rollback has removed them: those of a failing or cancelled session
+//! that may have acted without reporting a success, and those that succeeded too late for their caller and that their worker could not
+//! compensate.
 //!
 //! Settling runs an idempotent step again, at most three times and for at most 30 s beyond its timeout. A run that is
 //! still going then is the last, and the step stays in doubt. A step that has only raised errors is never a pivot, and

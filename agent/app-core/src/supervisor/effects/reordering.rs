@@ -1,4 +1,5 @@
-//! Prepares the rollback that is needed when an operator accepts edited code which makes a role's recorded calls in another order.
+//! Records a role's timers and timed-out waits before the rollback that follows when an operator accepts edited code which makes its calls
+//! in another order. The restarted role then reuses them instead of waiting again.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Finds the steps that an agent may have started just before it was lost, and whose calls had not reached the Raft log.
+//! Finds the steps that an agent may have started just before it was lost, and whose calls had not reached the Raft log, so that a session
+//! which is cancelled or fails can list them for an operator.
 //!
 //! A session that continues runs them again. One that stops has to list them, so its roles first repeat their messages, up to their next
 //! requests. Every other answer on the way to such a step was durable.
