@@ -1,4 +1,4 @@
-//! The state machine: dispatches each entry to its rule, and maintains the indexes.
+//! Implements the replicated state machine: dispatches each log entry to the function that applies it, and maintains the indexes.
 //!
 //! An entry costs time proportional to its own size and to that of the sessions that it changes: one, or up to
 //! [`SESSIONS_AT_ONCE`](limits::SESSIONS_AT_ONCE) if an agent joined or left. On top of that comes the logarithm of the

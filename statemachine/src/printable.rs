@@ -1,4 +1,4 @@
-//! Makes untrusted text safe to print to a terminal or a log.
+//! Makes untrusted text safe to print to a terminal or a log, and quotes the arguments of suggested shell commands.
 
 use std::borrow::Cow;
 use std::fmt::Write;

@@ -1,4 +1,4 @@
-//! The replicated state of applications, and the indexes that are derived from it.
+//! Defines the replicated state of applications, with lookups of its apps, revisions and sessions. Submodules derive indexes from it.
 
 pub(crate) mod admissions;
 pub(crate) mod buckets;

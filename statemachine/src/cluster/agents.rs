@@ -1,4 +1,4 @@
-//! Registered agents, and the syntax of their names, addresses and labels.
+//! Defines the record of a registered agent, and validates its name, address and labels.
 
 use serde::{Deserialize, Serialize};
 

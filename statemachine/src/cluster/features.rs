@@ -1,4 +1,4 @@
-//! Feature levels: how mixed releases agree on when to change behavior.
+//! Defines the feature levels and the changes of behavior that each enables, so that nodes and agents of mixed releases switch together.
 //!
 //! Nodes must apply the same entries by the same rules, or their states diverge. A new rule, command or format
 //! therefore takes effect only from the entry that raises the cluster's *feature level* ([`Command::RaiseLevel`]). The

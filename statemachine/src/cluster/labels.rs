@@ -1,4 +1,4 @@
-//! The syntax of the labels that agents have and roles require.
+//! Validates the syntax of the labels that agents have and roles require.
 
 use crate::limits;
 

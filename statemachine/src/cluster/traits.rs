@@ -1,4 +1,4 @@
-//! The labels and capacity that an agent declares for its host.
+//! Defines the labels, capacity and reserved namespaces that an agent declares, which decide the roles that it can be given.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The layouts of the application types that have gained fields since feature level 5, in storage and between nodes and agents.
+//! Defines the layouts of the application types that have gained fields since feature level 5, in storage and between nodes and agents.
+//! Also determines which feature must be in force before a command may be applied.
 //!
 //! Below [`Feature::Extensions`], every field of an [extension](super::extension) has its default value.
 

@@ -1,5 +1,5 @@
 //! Encodes the notices that tell a session's agent of events such as fired timers. The layout dates from before permits and outgoing
-//! signals, so grants, receipts and requests of both kinds follow the fired timers.
+//! signals, so their grants and receipts, and requests to restart, move or checkpoint roles, are encoded as further fired timers.
 
 use rekindle_protocol::image::RoleId;
 use serde::de::DeserializeOwned;

@@ -1,4 +1,4 @@
-//! The binary encoding: postcard, preceded by a version byte for stored values.
+//! Encodes, decodes and hashes values in the binary format: postcard, preceded by a version byte for stored values.
 //!
 //! Decoding rejects unknown versions, and allocates at most a small multiple of the input size.
 

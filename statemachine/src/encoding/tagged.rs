@@ -1,4 +1,4 @@
-//! Enums whose variants have explicit tags in the log.
+//! Provides the macro that declares and serializes the enums of commands, whose variants have explicit tags in the log.
 //!
 //! A command is stored as its tag followed by its fields, which is how postcard stores a derived enum. All commands share one range
 //! of tags, whichever enum declares them. A tag is never changed or reused.

@@ -1,4 +1,4 @@
-//! Adapts a saved state to a new cluster.
+//! Adapts a saved state, such as a backup, to a new cluster, and can pause its sessions and schedules so that they repeat no work unasked.
 //!
 //! The old cluster's agents may still be running and be ahead of the saved state, having garbage-collected data that it
 //! needs. None of them may therefore take part in the new cluster. All are declared lost with their disks, and sessions

@@ -1,4 +1,4 @@
-//! The start and end of agents' leases, and the effect on their sessions.
+//! Applies the commands that register, expire, cordon or drain an agent or declare it lost, and updates the sessions that this affects.
 
 use std::collections::{BTreeSet, VecDeque};
 

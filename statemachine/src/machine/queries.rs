@@ -1,4 +1,4 @@
-//! Reads the state as of the last applied entry.
+//! Implements the state machine's read-only accessors, such as for agents, tokens and outstanding directives, as of the last applied entry.
 
 use rekindle_protocol::image::Image;
 

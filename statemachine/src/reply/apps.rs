@@ -1,4 +1,4 @@
-//! The replies to the commands of applications.
+//! Defines the replies to the commands of applications, and the errors with which those commands are refused.
 
 use serde::{Deserialize, Serialize};
 

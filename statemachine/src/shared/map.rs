@@ -1,4 +1,4 @@
-//! An ordered map that a view shares with the state: [`imbl::OrdMap`], with each access counted for the tests of [`cost`].
+//! Wraps [`imbl::OrdMap`], an ordered map that read-only views share with the state, and counts each access for the tests of [`cost`].
 //!
 //! A clone takes constant time, and a change copies only the path to its key. The encoding is that of a `BTreeMap`.
 

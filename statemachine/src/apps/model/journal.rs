@@ -1,4 +1,4 @@
-//! The records from which any agent can replay a session's roles.
+//! Defines the records from which any agent can replay a session's roles, such as events, checkpoints and stored messages.
 //!
 //! A role is a deterministic function of its inputs and their order. The journal holds that order, and the inputs that replay cannot
 //! reproduce: step outcomes, timers and signals. Messages are reproduced by replaying their senders, unless a sender's checkpoint is past

@@ -1,4 +1,4 @@
-//! A session's labels, and which of them it had at its start or has from its parent.
+//! Defines the types for a session's labels, and for which of them it had at its start or has from its parent.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Limits of applications. Every node applies the same ones. Unless a comment says otherwise, a request beyond a limit
-//! is rejected. The manual shows these comments.
+//! Defines the size and count limits of applications. Every node applies the same ones. Unless a comment says otherwise, a request beyond a
+//! limit is rejected. The manual shows these comments.
 
 /// Length of a session id, in bytes.
 pub const ID_BYTES: usize = 256;

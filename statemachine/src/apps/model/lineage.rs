@@ -1,4 +1,5 @@
-//! What a forked session stores about the sessions that it was copied from, and what a session keeps for its forks.
+//! Defines what a fork stores about the sessions that it was copied from, and the copies from before its checkpoints that a session keeps
+//! for later forks and repairs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! An operator's request to rewind, repair or fork a session, which the session keeps until its agent has carried it out.
+//! Defines an operator's request to rewind, repair or fork a session, which the session keeps until its agent has carried it out.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;

@@ -1,4 +1,5 @@
-//! Rollbacks of application sessions: cutting the journals to a recovery line.
+//! Defines and updates what a session stores for rollbacks: where each one cut the journals and why, the roles' calls, and the outputs,
+//! replies and checkpoints that are held back until no failure can undo them.
 //!
 //! A nondeterministic role resumes only at a checkpoint, so its failure rolls back the roles that have consumed its later messages. A
 //! divergent replay, a rewind and a fork do the same from another starting point. The session's agent has every journal, so it computes the

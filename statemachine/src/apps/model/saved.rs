@@ -1,4 +1,4 @@
-//! A copy of an unfinished session, from which another session continues.
+//! Defines and takes a copy of a session's progress, from which another session, such as a fork or a restored one, continues.
 //!
 //! The journals are consistent after every entry, so taking a copy stops no role. The new session replays them as after the loss of
 //! an agent. It keeps the seed, and so the roles' random numbers and idempotency keys.

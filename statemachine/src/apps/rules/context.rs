@@ -1,4 +1,4 @@
-//! The context through which a rule reads and changes the state.
+//! Defines the context through which an app's commands change sessions, so that indexes, events and metrics follow each change.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! The invariants that every change of a session keeps. Debug builds and the simulations check them; release builds do not.
+//! Checks the invariants that every change of a session must keep. Debug builds and the simulations do so; release builds do not.
 //!
 //! Those that span many sessions are checked against models in `tests/it/apps/flow/`. Those that rest on an agent's reports, such as the
 //! stable line, are checked in `agent/app-core/tests/it/`.

@@ -1,5 +1,5 @@
-//! Events for watchers and measurements for metrics. They are effects, so every node derives the same ones from the log, and a
-//! repeated report is counted once.
+//! Derives events for watchers and measurements for metrics from each change of a session. They are results of applying an entry, so every
+//! node derives the same ones from the log, and a repeated report is counted once.
 
 use std::sync::Arc;
 

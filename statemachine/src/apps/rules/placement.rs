@@ -1,4 +1,5 @@
-//! Assigns a session to its home agent and, with `spread`, its roles to other agents.
+//! Records the leader's assignment of a session to its home agent and, with `spread`, of its roles to other agents. Ends the latter
+//! assignments when an agent loses its lease or the session leaves its home agent.
 
 pub(crate) mod bindings;
 pub(crate) mod floors;

@@ -1,4 +1,4 @@
-//! Accepts the signals, requests and callbacks of clients.
+//! Checks the signals, requests and callbacks that clients send to a session, and buffers them for the receiving role.
 
 pub(crate) mod links;
 pub(crate) mod waits;

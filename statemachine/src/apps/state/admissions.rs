@@ -1,4 +1,4 @@
-//! The queues of sessions that wait for `max_concurrent` or `max_concurrent_per_key`.
+//! Keeps the queues of sessions that wait for `max_concurrent` or `max_concurrent_per_key`, and decides which are admitted next.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -1,4 +1,5 @@
-//! A round-robin queue over lanes. A higher priority comes first, then the lane that has waited longest for its turn.
+//! Implements the round-robin queue in which sessions and steps wait for a limit, with a *lane* for each key. A higher priority comes
+//! first, then the lane that has waited longest for its turn.
 //!
 //! The queue is derived from its items, so the caller stores each item's `turn`: after taking an item, it sets a new `turn` on the next
 //! item of that lane. That is unnecessary while there is only one lane.

@@ -1,4 +1,5 @@
-//! Indexes of the sessions that are due, queued, and assigned to each agent. They are derived from the sessions and never stored.
+//! Maintains the indexes that find unfinished sessions without a scan, for example those that are due, queued, or assigned to an agent.
+//! They are derived from the sessions and never stored.
 
 use std::borrow::Borrow;
 use std::cmp::Reverse;

@@ -1,4 +1,4 @@
-//! The messages between the leader and an agent about attached workers. None of this is replicated.
+//! Defines the messages with which an agent asks the leader whether a worker may attach, and the answers. None of this is replicated.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The messages between the leader and an agent about applications. Directives are derived from the state, so losing or repeating one is
-//! harmless.
+//! Defines the messages between the leader and an agent about applications, and builds a session's assignment and notices. Directives are
+//! derived from the state, so losing or repeating one is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Finds the blobs that the state refers to, and those that it never will.
+//! Finds the blobs that the state refers to, and those that it never will, which can be deleted from the blob store.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! The services that have no workers in any version, and the sessions that may run without them.
+//! Finds the services that have no workers in any version, and decides which sessions may run without them.
 //!
 //! The leader derives this from the rollouts and from the workers that it knows, and sends it to every agent. It is not replicated.
 //! A session does without a role only if a known version could run that role, because the revision then has its recovery policy. So a

@@ -1,4 +1,4 @@
-//! Resolves and previews the rewind or fork that an operator asks for.
+//! Finds the step that an operator names in a rewind or a fork, and previews the recovery line to which the roles would go back.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Decides which abandoned sessions a call of `app.run` continues, and which it only names in a warning.
+//! Decides which abandoned sessions a call of `app.run` continues, and which it only names in a warning. Also releases the sessions of
+//! calls that have ended.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Interactions between clients and a role with code outside the protocol: signals, requests, callbacks, published values and labels.
+//! Defines what a session stores about the interactions between clients and a role with code outside the protocol: signals, requests,
+//! callbacks, published values and labels.
 //!
 //! A signal waits in the session's buffer until the agent delivers it to the role, which is an event of the role's journal. A role's wait
 //! for a signal is a numbered question, and lasts as long as the timer with its key.

@@ -1,5 +1,5 @@
-//! The calls of `ctx.send_signal` and `ctx.cancel_child`: steps that the state machine performs itself, instead of a worker. The stored
-//! formats and the worker protocol call them *posts*.
+//! Defines the records of `ctx.send_signal` and `ctx.cancel_child` calls and of their results. These are steps that the state machine
+//! performs itself, instead of a worker. The stored formats and the worker protocol call them *posts*.
 //!
 //! Invariant: the result of a call (its *receipt*) stays until the step's outcome is recorded, so a call that runs again is not delivered
 //! again.

@@ -1,4 +1,5 @@
-//! The records of `session resolve`, by which an operator marks orphaned steps as handled. From feature level 10 on.
+//! Finds the orphaned steps that no operator has marked as handled with `session resolve`, and drops the marks of steps that are no longer
+//! listed. It applies from feature level 10 on.
 
 use crate::apps::model::{AffectedStep, Resolution, Rollbacks};
 

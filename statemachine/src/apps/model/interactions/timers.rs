@@ -1,4 +1,4 @@
-//! A session's timers. A wait for a signal has one too, and a child's start and end are timers that fire with an outcome.
+//! Stores and fires a session's timers. A wait for a signal has one too, and a child's start and end are timers that fire with an outcome.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};

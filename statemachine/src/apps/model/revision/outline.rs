@@ -1,4 +1,4 @@
-//! A description of one role's state machine that does not depend on the numbering of roles and states.
+//! Describes one role's state machine independently of how roles and states are numbered, to tell whether a worker has the same machine.
 //!
 //! Revisions store digests of it, so a change of its content or encoding disconnects their sessions from their workers.
 

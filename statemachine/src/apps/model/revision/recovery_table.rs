@@ -1,4 +1,4 @@
-//! The recovery table of an app: the roles that each failure may roll back.
+//! Computes the recovery table of an app: the roles that each failure may roll back. The nodes check agents' recoveries against it.
 //!
 //! The leader computes it before it proposes a revision, so `apply` does not depend on the analysis. A session whose protocol has no
 //! stored table, because of its sizes or the age of its revision, uses [`RecoveryTable::coarse`].

@@ -1,5 +1,5 @@
-//! Counted resources, such as GPUs. Agents declare them, roles request them, and a session holds its roles' resources while it is on an
-//! agent.
+//! Parses, validates and adds up counted resources, such as GPUs. Agents declare them, roles request them, and a session holds its roles'
+//! resources while it is on an agent.
 //!
 //! The leader does the accounting from the assigned sessions, so nothing is stored here.
 

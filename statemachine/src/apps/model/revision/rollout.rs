@@ -1,4 +1,4 @@
-//! The versions of an app's services: their order, when their workers left, and which of them get new sessions.
+//! Tracks the versions of an app's services: their order, when their workers left, and which of them get new sessions.
 //!
 //! The newest version that has workers gets them, unless an operator has withdrawn it or has started a canary. While a canary lasts,
 //! it gets its share, the version that was current at its start gets the rest, and any other version of that service gets none.

@@ -1,4 +1,4 @@
-//! A revision with several workflows: each has a [`RevisionSpec`] of its own, which its sessions follow.
+//! Adds and looks up the workflows of a revision that has several. Each has a [`RevisionSpec`] of its own, which its sessions follow.
 //!
 //! The revision's own spec then has the code, the schedules and, in place of roles, the process pools that the workflows share. Its
 //! protocol is empty. If the app also has a protocol of its own, that is the workflow with the empty name.

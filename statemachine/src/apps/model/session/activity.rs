@@ -1,4 +1,4 @@
-//! A session's past steps, branches, recoveries and log lines.
+//! Defines the bounded record of a session's past steps, branches, recoveries, worker deaths and log lines.
 
 use std::collections::{BTreeMap, VecDeque};
 

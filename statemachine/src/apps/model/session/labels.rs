@@ -1,4 +1,4 @@
-//! The labels that a session had at its start, and those that it has from its parent. Both apply from feature level 12 on.
+//! Changes a session's labels, and tracks those that it had at its start or has from its parent. Both apply from feature level 12 on.
 //!
 //! Roles read only the labels at the start. A later one would be missing when a role first passes a line, and present in its replay.
 

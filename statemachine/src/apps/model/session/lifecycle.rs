@@ -1,4 +1,4 @@
-//! The phases of a session between its start and its end.
+//! Defines the phases and statuses of a session, and its stored start time, deadline, pause and request to stop.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! A waiting session whose journals (its *past*) are on disk, in a *record* of every node's history store.
+//! Splits a waiting session into a *head* in memory and its journals (its *past*) on disk, and joins the two again. The past is in a
+//! *record* of every node's history store.
 //!
 //! The head keeps the few facts about the past that signals, timers, cancellations and listings need. It also keeps their changes to the
 //! past, which are applied when the record is loaded.

@@ -1,4 +1,4 @@
-//! Keeps the ledger of a waiting session in its stored encoding, which takes about a quarter of the memory.
+//! Keeps a waiting session's record of calls and rollbacks (its *ledger*) in its stored encoding, in about a quarter of the memory.
 //!
 //! Invariant: packing changes no result. Two nodes may hold the same ledger in different forms.
 

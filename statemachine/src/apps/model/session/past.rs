@@ -1,4 +1,5 @@
-//! What a session has done so far: its input, journals, ledger and activity. It is nearly all of the session's size.
+//! Defines a session's *past*: its input, journals, record of calls (*ledger*) and activity, which are nearly all of its size. A trait
+//! gives access to the facts about it that are known even while it is on disk.
 
 use std::fmt::Debug;
 

@@ -1,4 +1,4 @@
-//! A session's most recent activity, for display. Replay never reads it.
+//! Defines a session's timeline: its latest steps, messages, timers and other activity, for display. Replay never reads it.
 //!
 //! The agent describes steps and messages in records that travel with reports it sends anyway, so the timeline costs no log entry. Timers,
 //! signals and children follow from the other records. Entries are only appended; a reader pairs the start of a step or timer with its end.

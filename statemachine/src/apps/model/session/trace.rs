@@ -1,4 +1,4 @@
-//! W3C trace context. The cluster carries it from a start to the session's roles and children, and workers create the spans.
+//! Parses and stores the W3C trace context that the cluster carries from a start to its roles and children. Workers create the spans.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Client operations on a session: cancel, terminate, pause, resume, upgrade and delete.
+//! Applies a client's command to cancel, terminate, pause, resume, upgrade or delete a session.
 
 use super::scheduling::{cancel, finish, lift_pause};
 use super::{holds, reshaping};

@@ -1,4 +1,4 @@
-//! Moves a session that is not running to another protocol at once, without its old code.
+//! Moves a session that is not running to a changed protocol at once, without its old code, by adapting its journals and waits.
 //!
 //! The leader decides whether the session [fits](rekindle_protocol::fit), and its command carries the new places, so `apply` does not
 //! depend on that analysis. The move is one entry: a crash leaves the session either before it or after it.

@@ -1,4 +1,5 @@
-//! Lists as orphaned steps the effects that a finishing session leaves behind: uncompensated leftovers, and steps with an unknown outcome.
+//! Lists as orphaned steps the effects that a finishing session leaves behind: calls that were rolled back but not compensated, and steps
+//! with an unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Shifts all pending timers and timeouts when the cluster's clock is first set to real time, so that each keeps its
-//! remaining time.
+//! Shifts all pending timers and timeouts when the cluster's clock is first set to real time, so that each keeps its remaining time. Also
+//! suspends the timeouts of sessions that are restored from a backup.
 //!
 //! Until then the clock loses every outage, and the state does not tell whether a timer began before or after one. Each therefore keeps
 //! its remaining time. Schedules name real times, and do not move.

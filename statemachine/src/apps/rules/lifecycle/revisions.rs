@@ -1,4 +1,4 @@
-//! Deploys and deletes revisions.
+//! Deploys an app's revisions, applies releases that choose the one for new sessions, and deletes apps and unused revisions.
 //!
 //! An uploaded revision becomes the latest at once, unless its app has a canary. The previous one is kept for a rollback. An attached
 //! revision waits until the leader promotes it, and outlasts its sessions.

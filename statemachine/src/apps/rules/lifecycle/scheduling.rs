@@ -1,4 +1,5 @@
-//! Wakes, stops and finishes a session.
+//! Moves a session through its phases: admits it from its queue, fires its timers, assigns it to an agent, begins its cancellation, and
+//! moves it into the history when it finishes.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! Rejects a revision that cannot run.
+//! Validates an app's definition when it is deployed, such as its roles, protocol, schedules and limits, and rejects one that cannot run.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Restarts and moves that an operator requests. Neither is a failure: a role stops at the same point as for a drain.
+//! Checks and stores an operator's request to restart a role or to move it to another agent. Neither is a failure: a role stops at the same
+//! point as for a drain.
 //!
 //! A restart replaces one role's instance. For a move, the agent releases the whole session, and the leader's next placement follows the
 //! session's destinations. The next assignment gives every role a new instance, and so completes all requests.

@@ -1,5 +1,5 @@
-//! Finds the answers past the line of a repair, a rewind or a fork: signals, the messages of external roles, and callbacks. Their senders may have relied on
-//! the wrong result, so an operator decides whether each still counts.
+//! Finds the answers that a repair, a rewind or a fork rolls back (signals, messages of external roles, and callbacks), and applies the
+//! operator's decision on whether each still counts. Their senders may have relied on the wrong result.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;

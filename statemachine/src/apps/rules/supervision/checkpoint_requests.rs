@@ -1,4 +1,4 @@
-//! The coordinated checkpoint: an operator's request that a session's work so far becomes stable.
+//! Stores an operator's request that a session's roles checkpoint, so that no failure can undo their work so far, and tracks its progress.
 //!
 //! The request stays with the session, across the loss of its agent, until an agent reports that it is fulfilled. A session that waits or is
 //! paused stores none, because its roles could not reach a checkpoint.

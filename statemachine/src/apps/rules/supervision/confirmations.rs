@@ -1,4 +1,4 @@
-//! Finds the effects that an operator's command would repeat, and refuses the command until it names each of them.
+//! Finds the effects and outputs that a rewind or a repair would repeat, and refuses the command until the operator confirms each of them.
 
 use std::collections::BTreeSet;
 

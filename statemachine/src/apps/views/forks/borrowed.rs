@@ -1,4 +1,4 @@
-//! The step outcomes that a fork has from its original. Its timeline lacks them, so they are read from its journals.
+//! Builds timeline entries from a fork's journals for the step outcomes that it has from its original, which its own timeline lacks.
 
 use rekindle_protocol::image::RoleId;
 

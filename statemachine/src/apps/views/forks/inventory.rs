@@ -1,4 +1,4 @@
-//! Lists the steps and children in a session's journals, with what remains of each in the outside world.
+//! Lists the steps and children in a session's journals with the effects that remain of each, to decide which of them a fork can reuse.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The sessions that decide which outcomes a fork can reuse: its original, and that session's originals and children.
+//! Defines the facts that decide which outcomes a fork can reuse: those of its original, and of that session's originals and children.
 
 use std::collections::{BTreeMap, BTreeSet};
 

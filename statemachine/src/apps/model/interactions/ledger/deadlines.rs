@@ -1,5 +1,5 @@
 //! Keeps the deadline of a wait that a rollback has cancelled, so that its timeout does not start again when the role repeats the same
-//! wait.
+//! wait. A rollback that an operator has requested drops the deadlines instead.
 
 use rekindle_protocol::image::RoleId;
 

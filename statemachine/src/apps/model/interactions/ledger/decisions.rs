@@ -1,5 +1,5 @@
-//! Applies an agent's decision about a call that a rollback has cut off: its effect stays until the role repeats the call, a repeated call
-//! takes its outcome, it is compensated, or it is listed for an operator to check.
+//! Applies an agent's decisions about the calls that a rollback has cut off: for example, an effect stays until the role repeats its call,
+//! is reused, is compensated, or is listed for an operator. Also deletes the records of calls that a stable checkpoint has passed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Translates a role's edition, the versioned set of defaults that its app has chosen, into named rules. No other file of the engine
-//! compares editions.
+//! Translates a role's edition, the versioned set of defaults that its app has chosen, into flags for how nodes and agents treat its
+//! cancellations, failed steps and rollbacks. No other file of the engine compares editions.
 
 /// The key of the lasting memo with which a role enters edition 3. Its value tells the SDK from which checkpoint on.
 const EDITION_3_MEMO: &str = "edition/3";

@@ -1,5 +1,5 @@
-//! The idempotency key that a step with an unknown outcome passes on to its retry. [`offers`](super::offers) has the
-//! rules.
+//! Defines the record of whether a step with an unknown outcome may pass its idempotency key on to its retry, and of what keeps that retry
+//! from repeating the effect. [`offers`](super::offers) has the rules.
 
 use serde::{Deserialize, Serialize};
 

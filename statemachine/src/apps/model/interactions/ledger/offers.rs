@@ -1,4 +1,4 @@
-//! Passes the idempotency key of a step that has ended in doubt on to an equal call, with which its role retries it.
+//! Passes the idempotency key of a step whose outcome is unknown (*in doubt*) on to an equal call, with which its role retries it.
 //!
 //! The later call takes the step's [id](Call::id) and its doubt, so that one effect has one record. It applies from feature level 12 on.
 //!

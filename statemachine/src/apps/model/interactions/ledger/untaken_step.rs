@@ -1,4 +1,4 @@
-//! A reversible step whose result no code has taken. [`untaken`](super::untaken) has the rules.
+//! Defines the record of a step that has a compensation, and whose result no code has used. [`untaken`](super::untaken) has the rules.
 
 use serde::{Deserialize, Serialize};
 
