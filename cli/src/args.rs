@@ -1,5 +1,5 @@
-//! The command line: every verb and flag, those of each noun in a file of their own. `docs/reference/cli.md` is generated from it; a
-//! test compares the two.
+//! Declares the `rekindle` command line: the top-level commands and the shared flags here, and each command's own flags in a submodule.
+//! `docs/reference/cli.md` is generated from these declarations; a test compares the two.
 
 mod agent;
 pub(crate) mod apps;

@@ -1,4 +1,5 @@
-//! The child process that runs one role of a deployment file as part of an app, with its pipes.
+//! Starts, monitors and stops the child process that runs one role of a deployment file as part of an app. It carries JSON lines between
+//! the process's pipes and the adapter that translates them for the agent.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;

@@ -1,5 +1,5 @@
-//! `rekindle json-lines`: a shared worker that gives each instance a child process, which speaks JSON lines. With it, the workers of
-//! a deployment file are the roles of an app.
+//! Implements `rekindle json-lines`, a worker that runs each role instance in a child process and translates between that process's JSON
+//! lines and the agent's frames. With it, the workers of a deployment file are the roles of an app.
 //!
 //! Invariant: an instance's last frame follows the exit of its process.
 

@@ -1,4 +1,5 @@
-//! The link to the cluster: the stream to the current leader on which the agent holds its lease.
+//! Maintains the agent's stream to the cluster's current leader, on which it obtains and renews its lease. It reconnects when the stream
+//! ends, and has the workers frozen if the lease is not renewed in time.
 //!
 //! Invariants
 //! * no worker runs without a lease: the keeper freezes all workers before the lease can end. They resume if the

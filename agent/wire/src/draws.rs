@@ -1,4 +1,4 @@
-//! The frames in which a worker reports its calls of `ctx.uuid()`, and learns which get new values after a rollback.
+//! Defines the frame fields in which a worker reports its calls of `ctx.uuid()`, and learns which get new values after a rollback.
 
 use serde::{Deserialize, Serialize};
 

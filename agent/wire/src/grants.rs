@@ -1,5 +1,5 @@
-//! Defines the frame fields with which a step's attempt outlives its attached worker's connection, as `agent/wire/README.md` specifies
-//! them.
+//! Defines the frame fields with which a step's attempt keeps running when its attached worker loses the connection, and is reclaimed on
+//! the next one. A *grant* identifies the attempt, as `agent/wire/README.md` specifies.
 
 use serde::{Deserialize, Serialize};
 

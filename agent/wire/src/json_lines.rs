@@ -1,4 +1,5 @@
-//! Lines of JSON from and to workers, as `docs/reference/worker-api.md` defines them.
+//! Defines, parses and writes the JSON lines that an agent exchanges with a deployment file's workers, as `docs/reference/worker-api.md`
+//! specifies them.
 
 mod cutter;
 

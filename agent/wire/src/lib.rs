@@ -1,4 +1,4 @@
-//! The formats in which an agent talks to its workers, and its limits. It has no I/O.
+//! Defines the formats in which an agent talks to its workers (frames and JSON lines), and the limits on their logs. It has no I/O.
 
 pub mod draws;
 pub mod frames;

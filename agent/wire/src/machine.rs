@@ -1,4 +1,5 @@
-//! A role's state machine in the form in which a worker follows it, to tell the role what it may send.
+//! Converts a role's state machine to the form in which the `start` frame carries it. A worker follows it to tell the role what it may
+//! send.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The parts of the `start` and `forecast` frames that tell a replaying worker which calls its journal has recorded.
+//! Defines the parts of the `start` and `forecast` frames that tell a replaying worker which calls its journal has recorded. It also names
+//! the keys of *memos*: facts that a worker stores for the role's later instances, such as clock readings and patches.
 
 use std::collections::BTreeMap;
 

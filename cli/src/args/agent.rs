@@ -1,4 +1,4 @@
-//! `rekindle agent …`
+//! Declares the subcommands and flags of `rekindle agent`, which runs an agent, and lists, cordons or drains a cluster's agents.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;

@@ -1,4 +1,4 @@
-//! The flags of `rekindle mcp`.
+//! Declares the flags of `rekindle mcp`, which offers an app's workflows or an external role's messages as Model Context Protocol tools.
 
 use std::net::SocketAddr;
 

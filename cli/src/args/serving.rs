@@ -1,4 +1,5 @@
-//! The flags of `rekindle worker` and `rekindle embedded`.
+//! Declares the flags of `rekindle worker`, which runs an app as an attached worker, and of `rekindle embedded`, which keeps a project
+//! directory's local cluster running.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;

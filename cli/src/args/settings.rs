@@ -1,4 +1,4 @@
-//! Reads the file of `--config`, which holds the flags of a node or an agent.
+//! Parses the command line and merges in the file of `--config`, which holds the flags of a node or an agent.
 //!
 //! A key is the name of a flag with `_` for `-`. What the environment says counts before the file, and a flag before both. So the file
 //! becomes flags, as far as nobody says more: what may be written, and what goes together, is known in one place only.

@@ -1,4 +1,4 @@
-//! The flags of `rekindle test`, and of the helper commands that it starts.
+//! Declares the flags of `rekindle test`, which crashes roles to check that they recover, and of the `stand-in` helper commands.
 
 use std::path::PathBuf;
 

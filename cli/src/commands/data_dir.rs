@@ -1,4 +1,4 @@
-//! The data directory of a run: one that the user named, or a temporary one that is deleted with the run.
+//! Provides the data directory of an embedded cluster's run: one that the user named, or a temporary one that is deleted with the run.
 //!
 //! A killed run cannot delete its temporary directory of a few hundred megabytes, so the next run does.
 //!

@@ -1,4 +1,5 @@
-//! `rekindle debug bundle`: the output of other commands, in one archive.
+//! Implements `rekindle debug bundle`, which packs the nodes' status and metrics and the sessions' details into an archive for a bug
+//! report.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-"""`python -m rekindle`: the commands that the `rekindle` binary runs for an app file."""
+"""Implements `python -m rekindle`, whose commands the `rekindle` binary runs: `describe`, `worker`, `test`, `codegen` and `mcp`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""The HTTP side of callbacks: the requests that deliver them, and the forms with which people answer."""
+"""Builds the URLs and form descriptions by which a provider or a person answers a waiting role over HTTP, and unpacks the request that
+delivers such a callback.
+"""
 
 from __future__ import annotations
 

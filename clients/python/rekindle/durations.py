@@ -1,4 +1,4 @@
-"""Durations as seconds, `timedelta` or text such as "1h 30m"."""
+"""Converts a duration, given as seconds, a `timedelta` or text such as "1h 30m", to seconds or milliseconds."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-//! Follows a role through its state machine. The `start` line names the state in which a worker resumes, and the rules for borders and
-//! for a worker's end depend on it.
+//! Tracks the state of a JSON-lines worker's role in its protocol's state machine. The `start` line names the state in which a worker
+//! resumes, and the rules for borders (where it may save a checkpoint) and for a worker's end depend on that state.
 
 use rekindle_launch::json_lines::Spec;
 use rekindle_protocol::image::{Direction, Edge, Machine, State, StateId};

@@ -1,4 +1,4 @@
-//! The frames that a worker sends.
+//! Defines the frames that a worker sends to its agent, such as a role's request to run a step and the outcome of that step.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The frames that an agent sends.
+//! Defines the frames that an agent sends to a worker, such as those that start a role's instance or answer its requests.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! `rekindle demo`: an app whose workers are this binary, and whose nondeterministic role dies together with the leader.
+//! Implements `rekindle demo`, which shows a recovery: it runs an order app on an embedded cluster, and kills the nondeterministic role
+//! together with the leader. The app's workers are this binary.
 
 mod roles;
 mod summary;

@@ -1,4 +1,4 @@
-//! `rekindle dev`: an embedded cluster that stays up, and a new revision after each save.
+//! Implements `rekindle dev`, which keeps an embedded cluster running and deploys the app again whenever a source file is saved.
 
 use std::convert::Infallible;
 use std::net::{TcpListener, ToSocketAddrs};

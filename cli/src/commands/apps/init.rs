@@ -1,4 +1,4 @@
-//! `rekindle init`: a new project from a template.
+//! Implements `rekindle init`, which creates a Python, TypeScript or Rust project from a template.
 
 mod cargo;
 mod npm;

@@ -1,4 +1,5 @@
-//! `rekindle run`: one session on an embedded cluster. Standard output has only the result.
+//! Implements `rekindle run`, which deploys an app to an embedded cluster and runs one session until it finishes or pauses. Standard output
+//! has only the result.
 
 mod answers;
 mod crashes;

@@ -1,4 +1,5 @@
-//! `rekindle embedded`: starts or joins the embedded cluster that all processes of one project directory share.
+//! Implements `rekindle embedded`, which starts or joins the local cluster that all processes of one project directory share, prints its
+//! addresses and keeps it running.
 
 mod copies;
 pub(crate) mod discovery;

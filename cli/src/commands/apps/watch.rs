@@ -1,4 +1,4 @@
-//! Follows an app session until it finishes or pauses.
+//! Waits until an app session finishes or pauses, and can report its events meanwhile, for commands such as `rekindle run` and `demo`.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

@@ -1,4 +1,5 @@
-//! `rekindle agent …`
+//! Implements `rekindle agent`: `start` runs an agent in this process, and the other subcommands list, show, cordon or drain the cluster's
+//! agents, or declare one lost.
 
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `rekindle health`: the command for a container's health check.
+//! Implements `rekindle health`, a container's health check: it tests that the nodes are serving, or that an agent is live.
 
 use std::process::ExitCode;
 

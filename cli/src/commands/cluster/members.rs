@@ -1,4 +1,4 @@
-//! `rekindle cluster members`, and the commands that change the membership.
+//! Implements `rekindle cluster members`, and the commands that add, replace, promote or remove a node, or transfer the leadership.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! `rekindle tls create`: certificates for a cluster without an external CA.
+//! Implements `rekindle tls create`, which creates or renews the certificates of a cluster without an external CA, and prints the commands
+//! that start that cluster.
 
 use std::net::IpAddr;
 use std::path::Path;

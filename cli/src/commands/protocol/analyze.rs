@@ -1,4 +1,4 @@
-//! `rekindle protocol analyze`: what a crash would cost on average, compared with restarting all roles.
+//! Implements `rekindle protocol analyze`, which estimates how much work a crash costs on average, compared with restarting all roles.
 
 mod app;
 mod weights;

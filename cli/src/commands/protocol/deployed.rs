@@ -1,4 +1,5 @@
-//! Loads a protocol and its recovery settings, from an app file, a deployment file, or a module and flags.
+//! Loads a protocol and its recovery settings for `protocol table` and `protocol analyze`, from an app file, a deployment file, or a
+//! Scribble file and flags.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `rekindle protocol graph`: a global protocol as a picture.
+//! Implements `rekindle protocol graph`, which draws a global protocol as text, SVG or DOT, or prints its graph as JSON.
 
 use anyhow::Result;
 use rekindle_console::protocols;

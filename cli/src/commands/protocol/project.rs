@@ -1,4 +1,4 @@
-//! `rekindle protocol project`: the state machine of a role.
+//! Implements `rekindle protocol project`, which prints the state machines that a protocol gives its roles.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `rekindle protocol table`: what a crash can cost, for each role and state.
+//! Implements `rekindle protocol table`, which prints what a crash can roll back, for each role and state of a file or a deployed app.
 
 use anyhow::Result;
 use rekindle_console::apps::app_file::is_app_file;

@@ -1,4 +1,4 @@
-"""Offers a role's messages to a model as tools."""
+"""Offers the messages that a role may send as tools for a language model. A tool call sends one and returns the replies."""
 
 from __future__ import annotations
 

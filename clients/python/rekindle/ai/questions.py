@@ -1,4 +1,4 @@
-"""Asks a person for a decision. The session holds no process while it waits."""
+"""Lets an AI agent ask a person a question, such as whether a tool call may run. The session holds no process while it waits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs the model calls, tool calls and nodes of a framework as steps of the current role."""
+"""Runs the model calls, tool calls and graph nodes of an AI framework as steps of the current role, so that a replay skips them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""The asyncio client. `sync` shares its methods, so they await nothing but `self._call`."""
+"""Implements `AsyncClient` and `AsyncHandle`, which start, inspect and control sessions from asyncio. The blocking client in `sync` shares
+their methods, so they await nothing but `self._call`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Erases sessions. The leader selects them, and writes the receipt."""
+"""Implements `Client.erase`, which asks the cluster to erase the data of sessions. The leader selects them, and writes the receipt."""
 
 from __future__ import annotations
 

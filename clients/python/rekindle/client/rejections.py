@@ -1,4 +1,4 @@
-"""Interprets the `google.rpc.Status` of a failed call."""
+"""Parses the `google.rpc.Status` of a failed gRPC call, to tell whether the failure is transient and which exception to raise."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A JSON document followed by raw buffers, for values that JSON cannot hold.
+"""Writes and reads *envelopes*: a JSON document followed by raw buffers, for values that JSON cannot hold, such as bytes and arrays.
 
 Layout: the document's length (4 bytes, big-endian), the document, and the buffers, each aligned to 16 bytes. In the
 document, an object `{"$rk": [kind, ...]}` stands for a value of that kind. Its other keys are *notes*, which version 0.3

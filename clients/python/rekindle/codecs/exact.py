@@ -1,4 +1,5 @@
-"""The exact encoding: a value comes back equal and of the same type, or is refused when it is encoded.
+"""Implements the exact encoding of step outcomes and checkpoints: a value comes back equal and of the same type, or is refused when it is
+encoded.
 
 Decoding imports the classes that a value names, so it is only used for values that the same role encoded.
 

@@ -1,4 +1,4 @@
-"""Records the exception of a step attempt."""
+"""Encodes and decodes the recorded failure of a step's attempt: its exception, its traceback, and whether and when it is retried."""
 
 from __future__ import annotations
 

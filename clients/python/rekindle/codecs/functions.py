@@ -1,4 +1,5 @@
-"""Refers to a lambda or nested function by its place in the source code.
+"""Encodes a lambda or nested function, such as a compensation, as its place in the source code and its captured values, so that another
+process can rebuild it.
 
 A reference holds neither bytecode nor line numbers, so it survives another version of Python and edits around the
 function. Stored values name `build` and `unwrap` by this module's path, so they cannot move.

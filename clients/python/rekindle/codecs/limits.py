@@ -1,4 +1,4 @@
-"""The size limits of payloads."""
+"""Defines the size limits of payloads, and the check that raises `PayloadTooLarge`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""The plain encoding: JSON that any program can read. Bytes, arrays and non-finite numbers use an envelope."""
+"""Implements the plain encoding of inputs, results and messages: JSON that any program can read. Bytes, arrays and non-finite numbers use
+an envelope, which appends raw buffers to the JSON.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Compares a plain payload with the value that it was decoded to: which keys were ignored, and which fields defaulted."""
+"""Compares a JSON payload with the value that it was decoded to: which keys were ignored, and which fields defaulted. A replay uses that to
+notice when an edited class reads the same payload differently.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps the results of the `@task` functions that a node calls, for when the node starts again."""
+"""Keeps the results of the LangGraph `@task` functions that a graph node calls, so that they do not run again when the node restarts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Observes the models and tools that the code of a node calls, possibly from a thread."""
+"""Defines the LangChain callback handler that observes the models and tools which a graph node calls, possibly from a thread. It streams
+their tokens, and collects their errors and token usage for the node's step.
+"""
 
 from __future__ import annotations
 

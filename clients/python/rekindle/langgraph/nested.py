@@ -1,4 +1,4 @@
-"""The checkpoints of the graphs that the code of a node or tool invokes.
+"""Implements the LangGraph checkpointer for the graphs that the code of a node or tool invokes, so that they resume where they stopped.
 
 They are recorded with the node's steps. When the node starts again, after an answer or a crash, LangGraph resumes those
 graphs as it does with any checkpointer. A graph waits at each checkpoint until a step has recorded it.

@@ -1,4 +1,4 @@
-"""Runs a node, a router or a tool call as steps, and turns its `interrupt` into a question."""
+"""Runs a LangGraph node, router or tool call as steps, and turns its `interrupt` into a question for which the session waits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""The checkpointer of a graph inside a session.
+"""Gives a graph inside a session a private LangGraph checkpointer, and copies its thread (the saved conversation state) from and to the
+user's checkpointer in steps.
 
 A replay runs the graph's loop again, and would add every message to a shared checkpointer a second time. So the loop
 works on a private one in memory. A step loads a stored thread into it before a run, and another saves it afterwards.

@@ -1,4 +1,4 @@
-"""Shows a node's state, its writes and its model calls in the timeline."""
+"""Builds the previews of a graph node's state, writes and model calls that the session's timeline shows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Encodes what nodes write, and keeps the ids of messages the same on replay."""
+"""Encodes what LangGraph nodes write to the graph's state, so that a step can record it, and keeps message ids the same on replay."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""`rekindle check`: walks the code of each role through its state machine. Only the command line imports this.
+"""Implements the lint of `rekindle check`, which walks each role's code through its protocol's state machine without running it, to find
+sends and receives that break the protocol. Only the command line imports this.
 
 It is an abstract interpreter. It runs in the process that has imported the app, so names resolve to real functions. A
 family is checked for its first three members and one more of each kind. One walk has at most 100,000 steps.

@@ -1,4 +1,4 @@
-"""Follows a function call in a role's code: into the app's own helpers, and past other functions.
+"""Follows a function call in the role code that `rekindle check` analyzes: into the app's own helpers, and past other functions.
 
 A coroutine is walked where it is created. Unless it is awaited there, that is only one of its possible orders, so the
 path is in doubt until the coroutine is known to have finished. If that order fails, `tasks.py` tries all others.

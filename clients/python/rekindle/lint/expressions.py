@@ -1,4 +1,6 @@
-"""Evaluates an expression on one path. It has several outcomes if it branches, and none if it cannot succeed."""
+"""Evaluates an expression abstractly for `rekindle check`, on one path through a role's code. It has several outcomes if it branches, and
+none if it cannot succeed.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The state of the lint's pass over a role's code, and the variables of the functions that it is in."""
+"""Defines the state of one pass of `rekindle check` over a role's code, and the call frames that hold its functions' variables."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the code that a call runs, and binds its arguments."""
+"""Finds the function that a call in a role's code runs, and binds its arguments, so that `rekindle check` can follow the call."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-//! The demo's JSON: the view of an app session, plus the keys that `run` prints for a deployment file, because scripts read them.
+//! Builds the JSON output of `rekindle demo`: the view of its session, plus the keys that `run` prints for a deployment file, because
+//! scripts read them.
 
 use anyhow::Result;
 use rekindle_console::apps::views::{self, status_name};

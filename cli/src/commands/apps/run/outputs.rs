@@ -1,4 +1,5 @@
-//! What `rekindle run` prints for a deployment file. Its roles return nothing, so their outputs take the place of the result.
+//! Prints the outputs and the JSON summary of `rekindle run` for a deployment file. Its roles return nothing, so their outputs take the
+//! place of the result.
 
 use std::collections::BTreeMap;
 

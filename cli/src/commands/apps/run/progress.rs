@@ -1,4 +1,4 @@
-//! The progress bar of `rekindle run`, for a session that publishes `{"done": N, "total": N}`.
+//! Draws the progress bar of `rekindle run`, for a session that publishes `{"done": N, "total": N}`.
 
 use std::convert::Infallible;
 use std::time::Duration;

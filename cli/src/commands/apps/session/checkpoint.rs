@@ -1,4 +1,5 @@
-//! `rekindle session checkpoint`: makes every role's checkpoint due, and waits for the stable line.
+//! Implements `rekindle session checkpoint`, which asks one or all roles of a session to save a checkpoint, and waits until no failure can
+//! roll them back past it. It then prints the stable line.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

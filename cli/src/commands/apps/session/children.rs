@@ -1,4 +1,4 @@
-//! Fetches the timelines that tell which children some sessions have started.
+//! Fetches and caches the timelines of parent sessions, from which a deletion learns which child sessions they have started.
 
 use std::collections::BTreeMap;
 

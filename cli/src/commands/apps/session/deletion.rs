@@ -1,4 +1,5 @@
-//! Finds the descendants of the app sessions that are deleted, and reports what a deletion leaves.
+//! Implements `rekindle session delete ID`. For that and for bulk deletions, it finds the sessions' descendants, and warns about the
+//! sessions that remain and the unresolved orphaned steps that are lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Starts an app session, from its beginning or from a snapshot.
+//! Implements `rekindle session start`, which starts an app session from its beginning or from a snapshot, and may deploy its file first.
 
 use std::collections::HashMap;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Makes the copy of a project's directory a cluster of its own, which can run beside the original.
+//! Detects that a project's directory was copied, and drops the copy's secret and addresses, so that its embedded cluster is a separate one
+//! that can run beside the original.
 
 use std::ffi::OsString;
 use std::fs;

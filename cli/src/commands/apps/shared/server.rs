@@ -1,4 +1,4 @@
-//! The process that runs a directory's node, agent and web UI.
+//! Implements the server process behind `rekindle embedded`, which runs the node, the agent and the web UI of a project directory.
 
 use std::convert::Infallible;
 use std::iter::{once, repeat_with};

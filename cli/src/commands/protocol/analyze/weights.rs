@@ -1,4 +1,5 @@
-//! Derives the duration of events from the `run -o json` output of a finished session.
+//! Estimates how long each role's events take, from the `run -o json` output of a finished session, so that `protocol analyze --weights`
+//! can express the cost of a crash as time.
 //!
 //! Each event of a role counts as an equal share of the time from the session's start until the role finished,
 //! including waits, because that is how long the role needs to catch up after a rollback.

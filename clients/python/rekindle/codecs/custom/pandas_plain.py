@@ -1,4 +1,6 @@
-"""pandas frames as JSON that other programs can read: `columns`, `dtypes`, the rows in `data`, and any `index`."""
+"""Converts pandas frames and series to and from JSON that other programs can read: `columns`, `dtypes`, the rows in `data`, and any
+`index`.
+"""
 
 from __future__ import annotations
 

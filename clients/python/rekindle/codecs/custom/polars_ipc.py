@@ -1,4 +1,4 @@
-"""polars frames and series, as Arrow IPC streams. A client may also send JSON rows or columns."""
+"""Encodes and restores polars frames and series as Arrow IPC streams. A client may also send JSON rows or columns."""
 
 from __future__ import annotations
 
