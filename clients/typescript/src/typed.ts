@@ -1,4 +1,7 @@
-/** The runtime of the modules that `rekindle protocol codegen --lang typescript` generates. */
+/**
+ * Implements the base classes of the modules that `rekindle protocol codegen --lang typescript` generates. Each protocol state is an object
+ * that allows one send or receive, so the type checker verifies a role's order of messages.
+ */
 
 import type { RoleFunction } from "./app.js";
 import type { Context, Message, ReceiveOptions } from "./context.js";

@@ -1,5 +1,6 @@
-//! Exit statuses: 0 success, 1 rejected or invalid, 2 usage, 3 outcome unknown, 4 no leader reachable. A node has
-//! further ones that tell its process supervisor whether a restart helps (`docs/reference/cli.md`).
+//! Prints the error that ends a command, as text or JSON, and chooses the exit status: 0 success, 1 rejected or invalid, 2 usage, 3 outcome
+//! unknown, 4 no leader reachable. A node has further ones that tell its process supervisor whether a restart helps
+//! (`docs/reference/cli.md`).
 
 use std::ffi::OsString;
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! Continues a deployment session that a release up to 0.8.0 left in a cluster or in a snapshot file.
+//! Builds the import request that continues a deployment-file session that a release up to 0.8.0 left in a cluster or a snapshot file.
 
 mod snapshot_file;
 

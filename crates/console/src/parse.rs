@@ -1,4 +1,4 @@
-//! Parsers for values that appear both in flags and in deployment files.
+//! Parses an enum's variant from its name, such as a retention policy, so that flags accept the same words as deployment files.
 
 use rekindle_protocol::recovery::policy::Retention;
 

@@ -1,4 +1,5 @@
-//! Reads protocol files and their imports from disk, and passes them to the protocol compiler, which itself does no I/O.
+//! Reads protocol files and their imports from disk for the protocol compiler, which itself does no I/O. For a protocol that an app cannot
+//! run, it renders the diagnostics and searches for a fix.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

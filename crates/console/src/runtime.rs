@@ -1,4 +1,4 @@
-//! The async runtime and the signal handlers of a command.
+//! Starts the Tokio runtime on which a command runs, and lets the command wait for SIGINT, SIGTERM or SIGHUP.
 
 use std::process::ExitCode;
 use std::time::Duration;

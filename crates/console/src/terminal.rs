@@ -1,4 +1,4 @@
-//! Standard output and standard error: formats, colour and non-blocking writes.
+//! Groups the modules that write to standard output and standard error: formats, colour, a progress bar and non-blocking writes.
 
 pub mod format;
 pub mod output;

@@ -1,4 +1,4 @@
-//! JSON representations that the CLI prints and the web server returns.
+//! Groups the JSON forms of the cluster's status, its agents and its health, which the CLI prints and the web server returns.
 
 pub mod agent;
 pub mod cluster;

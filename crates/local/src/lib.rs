@@ -1,4 +1,5 @@
-//! An embedded cluster on this machine: the nodes are child processes, and the agent runs in this process.
+//! Starts and stops an embedded cluster on this machine: the nodes are child processes, and the agent runs in this process. The crate also
+//! has the crash tests, the simulated cluster and the local replays with which users test their apps.
 
 pub mod crash_test;
 mod nodes;

@@ -1,4 +1,4 @@
-//! The keeper command and the worker log sinks for an agent that runs in this process.
+//! Provides an agent in this process with its keeper's command and entry point, and with sinks that print or discard worker logs.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -1,4 +1,5 @@
-//! The HTTP API for applications, under `/api/v1`. `api/openapi.json` describes it.
+//! Defines the routes of the HTTP API under `/api/v1`, and the handlers that list, inspect and delete apps. `api/openapi.json` describes
+//! it.
 
 mod body;
 mod callbacks;

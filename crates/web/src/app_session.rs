@@ -1,5 +1,5 @@
-//! An app session for the web UI, which polls it. The input and the result may have hundreds of megabytes, so the UI asks for them
-//! only when they have changed, and gets only those that a page can show.
+//! Implements the endpoint that the web UI polls for a session's details. The input and the result may have hundreds of megabytes, so the
+//! UI asks for them only when they have changed, and gets only those that a page can show.
 
 use axum::extract::Query;
 use futures::TryStreamExt;

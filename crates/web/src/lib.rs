@@ -1,4 +1,4 @@
-//! The web UI, embedded in this binary, and the HTTP endpoints from which it gets its data.
+//! Runs the web server, which serves the web UI that is embedded in this binary, the endpoints for its data, and the HTTP API.
 //!
 //! Each request is translated into a cluster call with the requester's own token, so the nodes enforce permissions as they do for any other
 //! client.

@@ -1,4 +1,4 @@
-//! Lets the pages of named origins read the streams and outputs of sessions. They need a token like any other client.
+//! Implements CORS, so that web pages of permitted origins can read sessions' streams and outputs. They need a token like any other client.
 
 use std::sync::Arc;
 

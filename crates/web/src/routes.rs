@@ -1,4 +1,5 @@
-//! The endpoints that the web UI calls. Responses have the same JSON as CLI commands with `-o json`.
+//! Routes the web UI's own endpoints, which show the cluster, find and show a session, and cordon or drain an agent. Responses have the
+//! same JSON as CLI commands with `-o json`.
 
 use std::sync::Arc;
 

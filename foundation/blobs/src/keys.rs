@@ -1,4 +1,5 @@
-//! The data keys with which blobs are encrypted, and their wrappings by root keys in the store's `keys/` directory.
+//! Creates and loads the data keys with which blobs are encrypted. Each is stored in `keys/`, wrapped (encrypted) by a root key, and is
+//! wrapped again when the agents' root key changes.
 //!
 //! A wrapping is called `KEY-CLUSTER-RANDOM`. One that an earlier release wrote, `KEY-RANDOM`, names no cluster.
 //!

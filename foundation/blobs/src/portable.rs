@@ -1,4 +1,4 @@
-//! Blob store access for clients: copies blobs into a backup, and back into a store.
+//! Gives clients direct access to the blob store, to read large values and to copy blobs into a backup and back into a store.
 
 use std::io::{self, Read};
 use std::path::Path;

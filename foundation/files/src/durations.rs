@@ -1,4 +1,4 @@
-//! Reads durations as the other SDKs do; see `clients/conformance/durations.json`. The Rust SDK links to this file.
+//! Parses durations such as `1h 30m` as the other SDKs do; see `clients/conformance/durations.json`. The Rust SDK links to this file.
 //!
 //! `humantime` would read `5M` as months, and refuse `250 milliseconds` and `0.0001h`.
 

@@ -1,4 +1,4 @@
-//! The parser for paths that no shell has expanded: those in files, in environment variables and after `--flag=`.
+//! Expands `~` and `$HOME` in paths that no shell has expanded: those in files, in environment variables and after `--flag=`.
 
 use std::path::{Path, PathBuf};
 

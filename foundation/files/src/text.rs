@@ -1,4 +1,4 @@
-//! The reader for text files, and error messages that point into them.
+//! Reads text files, whatever their byte order mark and line endings, and formats syntax errors with a line, a column and an excerpt.
 
 use std::borrow::Cow;
 use std::io::{self, ErrorKind};

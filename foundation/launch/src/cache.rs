@@ -1,4 +1,4 @@
-//! Directories that are built once and then shared between threads and processes: unpacked code and Python environments.
+//! Caches directories that are built once and then shared between threads and processes: unpacked code and Python environments.
 //!
 //! An entry is `GROUP/KEY/`. Its users hold a shared lock on the file `used`, and its builder an exclusive one on `building`.
 //!

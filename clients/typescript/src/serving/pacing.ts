@@ -1,4 +1,7 @@
-/** Keeps lease renewals from queueing behind data, in the socket's buffers or in those of a proxy. */
+/**
+ * Limits the data that an attached worker has in transit to its agent, so that lease renewals do not queue behind it in the socket's
+ * buffers or in those of a proxy.
+ */
 
 import { steadyMs } from "../real-time.js";
 import { PREFIX_BYTES, frameHead } from "../worker/transport/connection.js";

@@ -1,4 +1,4 @@
-/** Reads and caches the app's source files, as they were when this process first read them, and computes their digests. */
+/** Caches the app's source files as this process first read them, and computes the digests that show whether the code has changed. */
 
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";

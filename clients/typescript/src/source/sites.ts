@@ -1,4 +1,4 @@
-/** Finds the places in the app's code from which the SDK was called. */
+/** Finds the places in the app's code from which the SDK was called, so that a role can recognise a call after a restore or an edit. */
 
 import { dirname, sep } from "node:path";
 

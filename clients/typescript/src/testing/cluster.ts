@@ -1,5 +1,5 @@
 /**
- * The pipe to the `rekindle` binary, which runs a real state machine and agent core in virtual time.
+ * Starts the `rekindle` binary for a test, and exchanges frames with it. It runs a real state machine and agent core in virtual time.
  *
  * `crates/local/src/search/messages.rs` defines the frames of instance 0. All others are those of worker protocol 2.
  */

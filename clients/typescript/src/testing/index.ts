@@ -1,4 +1,7 @@
-/** Runs sessions in the test's process, on the real engine, with mocks, skipped time and crashes. */
+/**
+ * Exports the test kit, which runs sessions in the test's process, on the real engine, with mocks, skipped time and crashes. It also
+ * replays exported sessions against new code.
+ */
 
 export { Deadlock, Nondeterminism, ProtocolViolation, UnmockedStep } from "./errors.js";
 export { real } from "./options.js";

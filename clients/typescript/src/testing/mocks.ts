@@ -1,4 +1,4 @@
-/** Finds the mock for each effect, and notices the real functions that a test would run by mistake. */
+/** Finds a test's mock for each step, compensation, lookup or child session, and notices real functions that would run by mistake. */
 
 import { App } from "../app.js";
 import { UsageError } from "../errors.js";

@@ -1,4 +1,7 @@
-/** The roles that a test plays in place of another service or a client: their payloads, choices and received messages. */
+/**
+ * Gives the `rekindle` binary the payloads and choices of the roles that a test plays in place of another service or a client, and collects
+ * the messages that those roles receive.
+ */
 
 import { type Payload, checkSize } from "../codecs/envelope.js";
 import { decode, encode } from "../codecs/plain.js";

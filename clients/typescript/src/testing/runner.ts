@@ -1,5 +1,6 @@
 /**
- * Lets the `rekindle` binary try a crash at each point of a session, and reports the crashes that change its outcome.
+ * Implements the test kit's `run` and `simulate`, which run a session and return its result. They let the `rekindle` binary try a crash at
+ * each point of the session, and report the crashes that change its outcome.
  */
 
 import type { Workflow } from "../app.js";

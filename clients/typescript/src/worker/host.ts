@@ -1,4 +1,4 @@
-/** Routes the agent's frames to the instances of one process. */
+/** Starts and ends the role instances of one worker process, and delivers the agent's frames to each of them, one at a time. */
 
 import type { App } from "../app.js";
 import { NO_VALUE, type Payload } from "../codecs/envelope.js";

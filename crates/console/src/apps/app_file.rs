@@ -1,4 +1,4 @@
-//! Loads an app file and builds a revision from it.
+//! Loads an app file, compiles its protocol, and builds and sends the request that deploys it as a revision.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

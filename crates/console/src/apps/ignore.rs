@@ -1,4 +1,5 @@
-//! Which files stay out of a bundle: those that the ignore files list, and by default hidden files and credentials.
+//! Decides which files a deployment does not upload: those in `.gitignore` or `.rekindleignore`, and by default hidden files, build output
+//! and credentials.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The app to which `session start` deploys a deployment file that names none.
+//! Chooses the name of the app to which `session start` deploys a deployment file, if that file names no app.
 //!
 //! The default name comes from the file, so the user has not chosen it. It must not replace the code of another program, and it must fit a
 //! token that is confined to a namespace.

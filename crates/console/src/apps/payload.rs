@@ -1,5 +1,5 @@
-//! Payloads inside JSON. A JSON payload appears as itself and "no value" as `null`. Any other payload is a base64 string, with its
-//! content type under a key beside it.
+//! Converts payloads to and from the JSON of the CLI and the HTTP API. A JSON payload appears as itself and "no value" as `null`. Any other
+//! payload is a base64 string, with its content type under a key beside it.
 
 use anyhow::{Context, Result};
 use base64::prelude::{BASE64_STANDARD, Engine};

@@ -1,4 +1,4 @@
-//! Runs the commands of the `rekindle` Python package.
+//! Finds a project's Python interpreter, and runs `python -m rekindle` with it. Missing dependencies are installed into a cache.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf, absolute};

@@ -1,4 +1,5 @@
-//! A session's timeline as JSON. `crates/web/src/api/openapi.json` documents it.
+//! Converts a session's timeline to JSON, and extracts the prompts and replies of steps that call a language model.
+//! `crates/web/src/api/openapi.json` documents the format.
 
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::timeline::MODEL_CALL;

@@ -1,4 +1,5 @@
-//! The JSON representations of apps and their sessions. `crates/web/src/api/openapi.json` documents them.
+//! Converts apps, sessions, outputs and log lines to the JSON of the CLI and the HTTP API, which `crates/web/src/api/openapi.json`
+//! documents.
 
 use std::collections::BTreeMap;
 

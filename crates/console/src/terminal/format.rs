@@ -1,4 +1,4 @@
-//! Output formats and colour modes.
+//! Declares the values of the flags that choose a command's output format, its log format and when it uses colour.
 
 use clap::ValueEnum;
 

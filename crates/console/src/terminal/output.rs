@@ -1,4 +1,4 @@
-//! Data on standard output, as text or JSON, and colour that can be switched off.
+//! Prints a command's results on standard output, as text or JSON, with helpers for tables and for colour that can be switched off.
 
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The JSON form of the leader's verdict on whether the cluster can run sessions.
+//! Collects the problems that the leader and other nodes report into a verdict, as JSON or text, on whether the cluster can run sessions.
 
 use rekindle_proto::v1;
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! Compares a worker's messages and outputs with those of the baseline run.
+//! Lists the fields in which a worker's messages and outputs in a crash test differ from those of the first run, which had no crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 

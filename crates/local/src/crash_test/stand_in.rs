@@ -1,5 +1,5 @@
-//! `rekindle stand-in play`: a JSON-lines worker that takes the place of a recorded role. It sends the recorded messages, and waits for
-//! each message that the role received.
+//! Implements `rekindle stand-in play`, a JSON-lines worker that takes the place of a recorded role in a crash test. It sends the recorded
+//! messages, and waits for each message that the role received.
 
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The connection to the worker, or to an agent. It writes only while it reads, so neither side blocks the other.
+//! Carries the frames of trial replays to and from the worker or an agent. It writes only while it reads, so neither side blocks the other.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Attaches the worker to an agent as a candidate, and passes frames between the two while the cluster checks its service's release.
+//! Relays frames between a worker with a service's new code (a candidate) and an agent, so that the cluster can replay its sessions against
+//! that code before it is released.
 //!
 //! The worker sees the same frames as in a local replay. The relay alone holds the connection's lease.
 

@@ -1,4 +1,5 @@
-//! The running step attempts of a run, and the order in which the cluster learns their outcomes.
+//! Tracks the step attempts of a test run, and holds their outcomes back so that every run delivers them in the same order. A run with a
+//! crash can reuse the outcomes of the first run.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Compares a run that had a crash with the one that had none.
+//! Compares the ending, result and outputs of a test run with a crash to those without one, and reports a difference as nondeterminism.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Queues the runs of a test in which the roles that it plays choose other protocol branches. Without a search, there is one run.
+//! Queues the runs of a test in which the roles that it plays choose other protocol branches. Without `explore`, there is one run.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! The faults that a test finds, and how the cluster's reasons map to them.
+//! Defines the errors that a test reports, such as a deadlock or nondeterminism, and derives them from why a session paused or ended.
 
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::command::Rejection;

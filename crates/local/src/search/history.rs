@@ -1,4 +1,4 @@
-//! Lists what a role has done, without the repetitions of the search's own replays.
+//! Lists a role's events or requests in a test run, from which crash and cancellation points are chosen. It omits what a replay repeats.
 
 use std::ops::Deref;
 

@@ -1,5 +1,5 @@
-//! The control frames between a test and the crash search, on instance 0. All other frames are those of worker
-//! protocol 2.
+//! Defines the control frames between a test's process and the crash search, on instance 0. All other frames are those of worker protocol
+//! 2.
 //!
 //! The test sends its apps and signals, and then `search`. From then on it writes only in answer to `poll` and `compute`, so neither side
 //! blocks the other. `stopping` and `undo` also arrive on instance 0, as they do from an agent.

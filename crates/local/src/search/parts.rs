@@ -1,4 +1,4 @@
-//! The roles that a test plays in place of other services, with the payloads and the choices that it gives them.
+//! Determines and validates which roles a test plays in place of other services, and holds the payloads and choices that it gives them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

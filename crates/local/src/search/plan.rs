@@ -1,4 +1,4 @@
-//! The settings that all runs of one test share.
+//! Reads and validates what all runs of a test share (apps, input, signals and options), and starts each run's simulated cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Decides when the first run replaces a role's instance, as an eviction does, so that a replay which differs fails every test.
+//! Decides when a test's first run makes a role replay, as after an eviction, so that a nondeterministic role fails every test.
 
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_wire::frames::FromWorker;

@@ -1,4 +1,4 @@
-//! One simulated run of a tested session, with at most one injected fault.
+//! Drives one run of a tested session on the simulated cluster, and injects at most one crash or cancellation.
 //!
 //! Roles take turns in a fixed order, and a turn lasts until its role is blocked. A step ends only when no role can move, and time passes
 //! only when no role awaits a running step. A crash and its replay fit into one turn, so the other roles cannot observe them, and every race resolves as

@@ -1,4 +1,5 @@
-//! The URLs of callbacks. The URL is the credential, so a request may come from any site and user. Only a POST changes anything.
+//! Serves the URLs of callbacks: a GET shows a confirmation page, and a POST delivers its body to the waiting session. The URL is the
+//! credential, so a request may come from any site and user. Only a POST changes anything.
 
 mod forms;
 mod links;

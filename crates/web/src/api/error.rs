@@ -1,4 +1,4 @@
-//! Errors as JSON with a stable code.
+//! Converts failures of the HTTP API, such as the cluster's refusals, to an HTTP status and a JSON body with a stable error code.
 
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};

@@ -1,4 +1,4 @@
-//! Extractors for the head of a request, which reject it with an [`ApiError`].
+//! Extracts the caller's token, the path segments and the query from an HTTP API request, or rejects it with an [`ApiError`].
 
 use std::sync::Arc;
 

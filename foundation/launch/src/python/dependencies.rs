@@ -1,4 +1,4 @@
-//! The dependencies that a project declares in `uv.lock`, `requirements.txt` or `pyproject.toml`.
+//! Reads the dependencies to install for a Python project from its `uv.lock`, `requirements.txt`, `pyproject.toml` or Poetry files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,4 +1,4 @@
-//! The package indexes that are configured for pip, translated for uv, which reads none of pip's settings.
+//! Reads the package indexes that are configured for pip, and translates them for uv, which reads none of pip's settings.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Poetry's dependencies, sources and lock file in the format of `requirements.txt`, so that agents need no Poetry.
+//! Translates Poetry's dependencies, sources and lock file to the format of `requirements.txt`, so that agents need no Poetry.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! The Python project to which a directory belongs, and the directories from which its packages are imported.
+//! Finds the Python project to which a directory belongs, and the directories from which its packages are imported.
 
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};

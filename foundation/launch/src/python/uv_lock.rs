@@ -1,4 +1,5 @@
-//! Compares `uv.lock` with `pyproject.toml`. `uv lock --check` would need the indexes, and every path that the project names.
+//! Detects an outdated `uv.lock` by finding a requirement of `pyproject.toml` that it lacks. `uv lock --check` would need the indexes, and
+//! every path that the project names.
 
 use toml::Value;
 

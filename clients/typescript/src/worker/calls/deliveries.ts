@@ -1,4 +1,4 @@
-/** The HTTP side of callbacks: the requests that deliver them, and the forms with which people answer. */
+/** Builds the URLs and form descriptions of a role's callbacks, and unpacks the HTTP requests that deliver their values. */
 
 import type { Payload } from "../../codecs/envelope.js";
 import { UsageError } from "../../errors.js";

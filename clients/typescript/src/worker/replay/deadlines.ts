@@ -1,4 +1,4 @@
-/** The signals of `AbortSignal.timeout` that a role makes. They expire by the role's clock, so an eviction does not renew them. */
+/** Implements `AbortSignal.timeout` for a role's code. Its signals expire by the role's clock, so an eviction does not renew them. */
 
 import { originals, unixMs } from "../../real-time.js";
 import type { Clock } from "./clock.js";

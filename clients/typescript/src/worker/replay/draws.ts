@@ -1,5 +1,6 @@
 /**
- * Numbers the values of `ctx.random` and `ctx.uuid`, and remembers those of `ctx.now` in the same way.
+ * Numbers the values of `ctx.random` and `ctx.uuid`, and remembers those of `ctx.now`, so that a role which resumes from a checkpoint gets
+ * the same values as in its first run.
  *
  * A restored role runs the code before its loop again, which must get the values that it got the first time, and then
  * continues with new ones. The loop's first round also precedes the first checkpoint if that is at the end of the loop.

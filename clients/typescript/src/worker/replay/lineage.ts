@@ -1,5 +1,6 @@
 /**
- * The session id that a role sees in a fork: the original's while it replays the original's events, and then its own.
+ * Decides which session id a role sees in a forked session, also in callback URLs: the original's while it replays the original's events,
+ * and then its own.
  */
 
 import { ANSWERS, type Borrowed, type Start } from "../transport/frames.js";

@@ -1,5 +1,5 @@
 /**
- * The counters behind step keys, `ctx.now`, `ctx.random` and `ctx.uuid`.
+ * Keeps the counters from which a role's step keys, `ctx.now`, `ctx.random` and `ctx.uuid` derive, and which its checkpoints save.
  *
  * A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It repeats the
  * `ctx.checkpoint` call that saved if that is at the head of its loop, and not if it is at the end. With `stable_keys`, keys

@@ -1,5 +1,5 @@
 /**
- * The OpenTelemetry spans of one instance of a role.
+ * Emits the OpenTelemetry spans for one instance of a role: for its start, its steps' attempts and an error that ends it.
  *
  * A crash loses every open span, and would detach their children from the trace. The span of an instance therefore ends at
  * once, and only marks its start. A step has a span for each attempt that runs, so a replay emits none.

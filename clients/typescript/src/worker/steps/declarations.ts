@@ -1,4 +1,7 @@
-/** Keeps a registry of the functions that `step` has wrapped. Every process finds in it those that the app declares while it loads. */
+/**
+ * Keeps a registry of the functions that `step` has wrapped while the app loads, so that another process can find one by its name, for
+ * example to compensate it.
+ */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 

@@ -1,6 +1,6 @@
 /**
- * Finds the reversible steps whose results no code has taken: those beside the rejected member of a `Promise.all`, the losers of a race,
- * and those that the role never awaits.
+ * Finds the steps with a compensation whose results no code has taken, and reports them to the agent: those beside the rejected member of a
+ * `Promise.all`, the losers of a race, and those that the role never awaits.
  *
  * JavaScript does not say which promise a step has led to. But each answer of the agent begins a turn, so a member that is fulfilled in
  * that turn follows from the answer, and from the answers in whose turns it was requested.

@@ -1,7 +1,4 @@
-/**
- * Describes a step's attempt that has ended without a result, so that the agent can tell a failure from an unknown
- * outcome.
- */
+/** Classifies why a step's attempt has ended without a result, so that the agent can tell a failure from an unknown outcome. */
 
 import { OutcomeUnknown, TerminalError } from "../../errors.js";
 import type { Miss, Outcome } from "../transport/frames.js";

@@ -1,4 +1,4 @@
-/** Refuses a step with a limit inside another step, where it is a plain call and would get no permit. */
+/** Refuses a step with a rate or concurrency limit inside another step, where it is a plain call that the limit would not count. */
 
 import { UsageError } from "../../errors.js";
 import type { StepLimit } from "../../flow.js";

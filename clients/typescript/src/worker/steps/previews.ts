@@ -1,4 +1,4 @@
-/** Short descriptions of a step's arguments and result, for the session's timeline. */
+/** Formats short previews of a step's arguments and result for the session's timeline, and masks credentials in a JSON result. */
 
 import { inspect } from "node:util";
 

@@ -1,4 +1,4 @@
-/** A thread that logs which code blocks the event loop. This file is also that thread's program. */
+/** Starts a thread that notices when the worker's event loop is blocked, and logs the blocking code. This file is also its program. */
 
 import { writeSync } from "node:fs";
 import { Session, url } from "node:inspector";

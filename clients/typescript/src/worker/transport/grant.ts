@@ -1,4 +1,7 @@
-/** An attached worker's permission to run one attempt, which outlasts the connection that gave it. */
+/**
+ * Tracks a grant: an attached worker's permission to run one attempt of a step, which outlasts the connection that gave it. It keeps what
+ * the attempt has sent, so that the outcome reaches an agent after a reconnection.
+ */
 
 import type { Payload } from "../../codecs/envelope.js";
 import { Answer } from "./answer.js";

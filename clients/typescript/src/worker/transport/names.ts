@@ -1,4 +1,4 @@
-/** The names of a family's members, such as `trainer[3]`. */
+/** Parses the names of a role family's members, such as `trainer[3]`, and tells whether a send to `trainer[2..5]` reaches one. */
 
 /** The `trainer` of `trainer[3]` or `trainer[*]`, or the name itself. */
 export function declaredName(role: string): string {

@@ -1,4 +1,4 @@
-/** Enforces `maxSteps`. A worker lends its step slots (places) to its agents, and each `run` frame uses one up. */
+/** Enforces `maxSteps`, an attached worker's limit on concurrent steps. It lends slots (places) to its agents; a `run` frame uses one. */
 
 const STANDSTILL_MS = 60_000;
 const KEEP_MS = 30_000;

@@ -1,4 +1,4 @@
-//! Reads the fields of an HTML form.
+//! Parses the fields of an HTML form that is posted to a callback's URL, in URL-encoded or multipart format.
 
 use std::convert::Infallible;
 

@@ -1,4 +1,4 @@
-//! Reads the answer that is posted to a link: one of the labels that the protocol allows, and its payload.
+//! Reads and checks the answer posted to a link, a URL at which a person answers for an external role: an allowed label and its payload.
 
 use serde_json::{Value, json};
 
