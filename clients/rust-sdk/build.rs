@@ -1,4 +1,4 @@
-//! Generates the client of the `Applications` service. No `protoc` is needed.
+//! Generates the gRPC client of the `Applications` service from `proto/apps.proto`. No `protoc` is needed.
 
 use std::error::Error;
 

@@ -1,4 +1,4 @@
-"""Outputs that are emitted inside a step.
+"""Collects the outputs that a worker emits inside a step, and records them with the step's result.
 
 A process that reaches a finished step does not run its function, so it would never emit those outputs again after a rollback. They
 are therefore stored with the step's result, and emitted when the step returns, both the first time and after a rollback.

@@ -1,4 +1,4 @@
-"""Conversion between Python values and JSON.
+"""Converts checkpoints and step results to JSON and back, and checks that JSON can carry the values that other programs read.
 
 Checkpoints and step results are read only by the role that wrote them, so they keep their types. `pack` leaves plain JSON
 data as it is and writes everything else as `{"rekindle:type": "module:Class", "value": ...}`. A list or dict that occurs

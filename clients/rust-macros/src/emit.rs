@@ -1,4 +1,4 @@
-//! Generates the module of a protocol. Its types only name the states; `rekindle_sdk::typed` does the work.
+//! Generates the Rust module into which `protocol!` expands. Its types only name the roles' states; `rekindle_sdk::typed` does the work.
 
 mod entry;
 mod patch;

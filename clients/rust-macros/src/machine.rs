@@ -1,5 +1,5 @@
-//! A role's state machine as its code sees it: without the messages that the runtime sends for it, and with one move for a
-//! multicast or a gather.
+//! Reduces a role's state machine to the one that its code sees, from which `protocol!` generates types. It omits the messages that the
+//! runtime sends for the role, and has one move for a multicast or a gather.
 //!
 //! Moves are sorted by name, and states are numbered in breadth-first order, so equal behaviour gives equal machines.
 

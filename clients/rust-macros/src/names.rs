@@ -1,4 +1,4 @@
-//! Rust names for states and messages.
+//! Chooses the Rust names that `protocol!` gives to a protocol's states and messages.
 //!
 //! A name comes from a loop's label or from the state's own messages, never from a position in the protocol. An edit elsewhere
 //! changes it only by adding a state with the same messages.

@@ -1,4 +1,4 @@
-//! Starts, reads and controls sessions over gRPC.
+//! Defines `Client`, which connects to a cluster over gRPC, starts and lists sessions, and returns the handles that control them.
 //!
 //! Every call follows the leader and retries until the client's timeout, so a failover is invisible. Waiting is by push.
 

@@ -1,4 +1,4 @@
-//! A step that is declared once, with its options and its compensation.
+//! Defines `StepDef`, a step that `#[step]` declares once with its options and its compensation, and `Context::run`, which calls one.
 
 use std::any::Any;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! The three things that an attached worker needs to run a step: a valid lease, a free slot under `max_steps`, and the
-//! agent's permission for that attempt (its *grant*).
+//! Groups the modules that track what an attached worker needs to run a step: a valid lease, a free slot under `max_steps`, and the agent's
+//! permission for that attempt (its *grant*).
 
 pub(crate) mod grant;
 pub(crate) mod lease;

@@ -1,4 +1,4 @@
-//! Routes the agent's frames to the instances of one connection.
+//! Starts and ends the role instances of one connection to an agent, and routes the agent's frames to them.
 
 mod attempts;
 mod driver;

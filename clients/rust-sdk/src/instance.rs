@@ -1,4 +1,4 @@
-//! One incarnation of one role of one session: its pending requests, and the agent's answers to them.
+//! Defines `Instance`, the state of one incarnation of a session's role: its pending requests, and the agent's answers to them.
 //!
 //! A call waits on a one-shot channel. Dropping the sender fails the call as cancelled; dropping the receiver abandons it.
 

@@ -1,4 +1,4 @@
-//! Steps that the cluster performs: a signal to another session, or the cancellation of a child.
+//! Implements the calls that signal another session or cancel a child. They are steps that the cluster performs instead of the worker.
 
 use std::panic::Location;
 use std::sync::Arc;

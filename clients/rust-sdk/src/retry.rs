@@ -1,4 +1,4 @@
-//! The retry policy of a step.
+//! Defines `Retry`, the policy that says which errors of a step are retried, how often, and after what delay.
 
 use std::error::Error as StdError;
 use std::fmt;

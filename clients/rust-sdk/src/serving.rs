@@ -1,4 +1,4 @@
-//! The attached worker, as `agent/wire/README.md` defines it.
+//! Groups the modules of the attached worker: a user's own process that connects to agents, as `agent/wire/README.md` defines it.
 //!
 //! Roles and steps run on the user's runtime. The connections have a thread of their own, so that no step can delay a renewal.
 

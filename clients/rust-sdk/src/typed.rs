@@ -1,4 +1,4 @@
-//! Roles whose sends and receives the compiler checks. [`protocol!`](crate::protocol) generates their states.
+//! Supports roles whose sends and receives the compiler checks. [`protocol!`](crate::protocol) generates their states.
 //!
 //! A typed role sends the same messages as an untyped one, so its peers can be written in any way and in any language.
 

@@ -1,4 +1,4 @@
-//! Errors of the worker library.
+//! Defines `Error`, which the methods of `Worker` return when they fail.
 
 use std::io;
 

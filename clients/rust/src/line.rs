@@ -1,4 +1,4 @@
-//! The JSON lines that a worker exchanges with its agent, and how they are read and written.
+//! Defines, reads and writes the JSON lines that a worker exchanges with its agent.
 
 use std::io::{BufRead, Read, Write};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A message that a worker has received.
+//! Defines `Message`, which a worker has received from another role, and decodes its payload.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

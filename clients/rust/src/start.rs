@@ -1,4 +1,4 @@
-//! The first line that a worker reads: its identity, and the position at which it resumes.
+//! Defines `Start`, the first line that a worker reads from its agent: its identity, its limits, and the position at which it resumes.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Compensation for steps whose preceding events were rolled back.
+//! Compensates the steps that a role ran before a rollback and does not reach again after it.
 //!
 //! After a failure, a role may take a different path and never reach a step that it had already run. A compensable step
 //! therefore records in advance the data needed to compensate it. The records are ordinary steps, whose results survive

@@ -1,4 +1,4 @@
-/** Turns thrown values into text of bounded length. */
+/** Turns thrown errors into text of bounded length: a class name, a one-line summary or a stack trace. */
 
 import { inspect } from "node:util";
 

@@ -1,4 +1,6 @@
-/** The errors of this package. Each has a stable `code`. */
+/**
+ * Defines the error classes that the SDK and its client throw, and those that an app throws to steer a session. Each has a stable `code`.
+ */
 
 import type { SessionInfo } from "./client/models.js";
 

@@ -1,4 +1,4 @@
-/** Write the roles of a Rekindle app, and start and control its sessions. */
+/** Exports the SDK's public API, with which you write the roles of a Rekindle app, and start and control its sessions. */
 
 import "./worker/interception.js";
 

@@ -1,4 +1,4 @@
-/** The commands that the `rekindle` binary and agents run for a compiled app file. */
+/** Implements the commands `serve`, `worker`, `test` and `describe`, which the `rekindle` binary and agents run for a compiled app file. */
 
 import { writeFileSync } from "node:fs";
 import { createRequire } from "node:module";

@@ -1,4 +1,4 @@
-/** `App.map`: a pool that applies one function to many items, as three roles of a generated protocol. */
+/** Implements `App.map`, which applies one function to many items in a pool of workers, as three roles of a generated protocol. */
 
 import type { App, RoleOptions } from "./app.js";
 import * as json from "./codecs/json.js";

@@ -1,4 +1,4 @@
-/** The real clocks, for the SDK's own readings. In a role, the global ones give the role's time. */
+/** Keeps the real clock functions for the SDK's own readings, because in a role the global ones give the role's time. */
 
 export const unixMs = Date.now.bind(Date);
 export const steadyMs = performance.now.bind(performance);

@@ -1,4 +1,4 @@
-"""Describes a compensation in the outcome of its step, for a role that may never replay that step.
+"""Stores a compensation's function and arguments with the outcome of its step, so that it can run even if the role never replays that step.
 
 The content type gains `;undo=N`, and the last N bytes of the body are the description. Stored descriptions name
 `LocalFunction` by this module's path, so the module cannot move.

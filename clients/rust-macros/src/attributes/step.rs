@@ -1,4 +1,4 @@
-//! `#[step]` generates the `StepDef` of a function.
+//! Implements `#[step]`, which parses a step's options and generates the `StepDef` constant for its function.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};

@@ -1,4 +1,4 @@
-//! Erases sessions. The leader selects them, and writes the receipt.
+//! Implements `Client::erase`, which asks the cluster to remove sessions' stored values. The leader selects them, and writes the receipt.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-//! Implements the client's calls that rewind a session to an earlier point or fork it, and defines their options.
+//! Implements the client's calls that rewind a session to an earlier point, repair one of its steps or fork it, and defines their options.
 
 use super::v1;
 use crate::error::{Error, ErrorKind};

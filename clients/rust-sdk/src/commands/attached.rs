@@ -1,4 +1,5 @@
-//! The commands that run an attached worker. A signal begins its shutdown, and a second one ends the grace period.
+//! Implements the commands `run` and `serve`, which run an attached worker. A signal such as SIGTERM begins its shutdown, and a second one
+//! ends the grace period.
 
 use std::future::pending;
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! The HTTP probes of `serve --health`. They have their own threads, so that a busy runtime does not fail them.
+//! Serves `/livez` and `/readyz` for `serve --health`. These probes have their own threads, so that a busy runtime does not fail them.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

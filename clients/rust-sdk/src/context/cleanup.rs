@@ -1,4 +1,4 @@
-//! `Context::cleanup`, whose calls still run after the session has been cancelled or has failed.
+//! Implements `Context::cleanup`, whose calls still run after the session has been cancelled or has failed.
 
 use std::future::poll_fn;
 use std::panic::Location;

@@ -1,4 +1,4 @@
-//! The calls of `Context` that combine `send` and `receive`, such as `ask`.
+//! Implements the calls of `Context` that build on `send` and `receive`: `ask`, `messages`, and `link`, which asks through a secret URL.
 
 use std::panic::Location;
 

@@ -1,4 +1,4 @@
-//! The options of a web callback, and the check of its deliveries.
+//! Defines `Web`, the options of a callback URL for a form or a webhook, and verifies the HTTP requests that arrive at that URL.
 
 use std::collections::BTreeMap;
 use std::fmt;

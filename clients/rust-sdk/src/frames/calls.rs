@@ -1,4 +1,4 @@
-//! The parts of frames that describe a step's call and its outcome.
+//! Defines the parts of the frames (messages) between a worker and its agent that describe a step's call and its outcome.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! The frames that a worker receives.
+//! Defines the frames (messages) that a worker receives from its agent, such as an order to run a step or a message from another role.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! The queue between the instances of a connection and its socket.
+//! Queues the frames that the role instances of a connection send to the agent, and writes them to its socket.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! The frames that a worker sends.
+//! Defines the frames (messages) that a worker sends to its agent, such as a role's request to send, to receive or to start a child.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The agent's permission to run one attempt of a step, with what the attempt has sent. Both survive a lost connection,
-//! so that the next agent can ask for them.
+//! Defines `Grant`, the agent's permission to run one attempt of a step, with the streamed values and the outcome that the attempt has
+//! sent. Both survive a lost connection, so that the next agent can ask for them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

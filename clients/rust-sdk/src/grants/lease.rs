@@ -1,4 +1,4 @@
-//! The lease of one connection to an agent. The worker starts no step after it has expired.
+//! Tracks the lease of each connection to an agent. The worker starts no step of a connection whose lease has expired.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

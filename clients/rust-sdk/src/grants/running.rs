@@ -1,4 +1,5 @@
-//! Tracks whether the code of a step's attempt is still running.
+//! Stops the code of a step's attempt when the agent's permission (its *grant*) ends, before another worker may take over. It releases the
+//! grant and the step's slot once all tasks and threads of the attempt have ended.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -1,5 +1,5 @@
-//! The task of an instance. It hands over one frame at a time, each after the role has run until it blocks, so that races
-//! resolve the same way on replay.
+//! Drives the task of a role instance. It hands over the agent's frames one at a time, each after the role has run until it blocks, so that
+//! races resolve the same way on replay.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;

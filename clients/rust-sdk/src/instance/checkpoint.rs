@@ -1,4 +1,4 @@
-//! The bytes of a checkpoint: the length of a JSON index (4 bytes, big-endian), the index, and the payloads that it lists.
+//! Encodes and decodes a checkpoint: the length of a JSON index (4 bytes, big-endian), the index, and the payloads that it lists.
 
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! Sends a nondeterministic role's checkpoint to the agent before the next side effect, even if no checkpoint is due.
+//! Decides whether a nondeterministic role sends a checkpoint that is not due before its next side effect, so that a rollback keeps the
+//! choices that led to the effect.
 
 /// A nondeterministic role saves a larger state only when the agent asks, or for an effect.
 pub(crate) const SMALL_CHECKPOINT_BYTES: usize = 64 << 10;

@@ -1,4 +1,4 @@
-//! The registry of step functions by name, with which another process can finish or compensate an interrupted step.
+//! Keeps step functions by name, so that another process can finish or compensate an interrupted step.
 
 use std::any::TypeId;
 use std::sync::Arc;

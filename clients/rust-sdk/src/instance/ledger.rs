@@ -1,5 +1,5 @@
-//! Describes a step's call to the agent, which compares calls after a rollback, and rebuilds the call from that
-//! description.
+//! Hashes a step's call for the agent, which compares calls after a rollback so as not to repeat an effect. It also records the call's
+//! function and input, and rebuilds from them the step that finishes or looks up an interrupted call.
 
 use std::any::TypeId;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! The session id that a role sees in a fork: the original's while it replays the original's events, and then its own.
+//! Decides which session id a role sees in a forked session: the original's while it replays the original's events, and then its own.
 
 use crate::frames::{Borrowed, FromAgent, Start};
 

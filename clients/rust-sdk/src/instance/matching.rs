@@ -1,5 +1,5 @@
-//! Describes a role's calls to the agent, so that a replay of edited code gives each recorded outcome to the right
-//! call.
+//! Groups the modules that let edited code replay a journal: they identify calls so that each gets the right recorded outcome, answer
+//! `Context::patched`, and detect edits that no longer fit the recorded data or a checkpoint.
 
 pub(crate) mod backlog;
 pub(crate) mod decodings;

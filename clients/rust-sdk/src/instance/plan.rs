@@ -1,4 +1,4 @@
-//! The options of one call of a step, and the stored form of its error.
+//! Defines `Plan`, the function and options of one call of a step, and `Failure`, the form in which an attempt's error is recorded.
 
 use std::sync::Arc;
 use std::time::Duration;

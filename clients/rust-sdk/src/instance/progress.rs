@@ -1,4 +1,4 @@
-//! The counters behind the keys of steps and timers, random numbers and UUIDs.
+//! Keeps the counters from which a role derives its keys for steps and timers, random numbers and UUIDs, and saves them in checkpoints.
 //!
 //! A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
 //! repeats the `checkpoint` call that saved, at the head of its loop; that call does not count a second time. With

@@ -1,4 +1,4 @@
-//! The values that an app shares with its steps, by their types.
+//! Stores the values that an app shares with its steps through `App::state`, such as a connection pool, and finds them by type.
 
 use std::any::{Any, TypeId, type_name};
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! The pending steps of an instance: their attempts, and the waits between them.
+//! Tracks the pending steps of a role instance: it requests their attempts, handles the results, and schedules the retries.
 //!
 //! Frames drive a step, not the future that awaits it. A dropped future therefore does not interrupt a side effect: the
 //! current attempt finishes and registers its compensation.

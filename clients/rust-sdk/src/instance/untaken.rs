@@ -1,4 +1,5 @@
-//! Finds the reversible steps whose results a failed `try_join!` may have dropped.
+//! Finds the successful steps with compensations whose results a failed `try_join!` may have dropped, so that the agent pauses the session
+//! before it completes.
 //!
 //! A future cannot tell whether `join!` or `try_join!` polls it. So each success counts that arrived while a call was open which then failed.
 

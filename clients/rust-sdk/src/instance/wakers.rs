@@ -1,4 +1,5 @@
-//! Detects a role that also waits for a future which the agent does not know, such as a timer of Tokio.
+//! Detects a role that also waits for a future which the agent does not know, such as a timer of Tokio. The SDK warns of this, because such
+//! a future cannot wake an evicted session.
 //!
 //! The role is polled with one waker, and the SDK's calls register another. So any clone of the first belongs to a foreign future.
 

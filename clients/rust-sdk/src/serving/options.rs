@@ -1,4 +1,4 @@
-//! The options of an attached worker.
+//! Defines `ServeOptions`, the options of an attached worker, such as its version, its roles and its grace period at a shutdown.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! An attached worker's calls to the nodes, and how it identifies itself to agents.
+//! Registers an attached worker's app with the nodes, asks them for its agents, and builds the frame that identifies the worker to those.
 
 use std::fs;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};

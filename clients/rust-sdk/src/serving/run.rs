@@ -1,4 +1,5 @@
-//! Runs a worker for a single session. It tells the cluster that it is alive, and the user what the session waits for.
+//! Implements `App::run_session`, which starts or continues one session on a worker in this process, and returns its result. Meanwhile it
+//! tells the cluster that the process is alive, and the user what the session waits for.
 
 use std::convert::Infallible;
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! Starts an attached worker, and stops it.
+//! Implements `App::serve`, which starts an attached worker, and `Serving`, the handle that reports its health and shuts it down.
 
 use std::fmt;
 use std::sync::Arc;

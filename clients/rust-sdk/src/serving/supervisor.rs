@@ -1,4 +1,5 @@
-//! The life of an attached worker, on its own thread: it registers, follows the list of agents, and drains.
+//! Runs an attached worker's main loop on its own thread: it registers, connects to the listed agents, and hands over its steps at
+//! shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;

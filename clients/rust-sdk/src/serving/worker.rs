@@ -1,4 +1,4 @@
-//! The state that the tasks of an attached worker share with its handle.
+//! Holds the state that an attached worker's tasks share with its handle, such as its connections' status and whether it is shutting down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The report that a test gets about its session.
+//! Defines `Report`, which tells a test what its session did and how it ended, and builds it from the frames of the `rekindle` binary.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

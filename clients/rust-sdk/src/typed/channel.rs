@@ -1,4 +1,4 @@
-//! The sends and receives behind the generated states.
+//! Implements the sends and receives that the state types of a typed role call. `protocol!` generates those types.
 //!
 //! A run of a role has one [`Channel`], which moves from state to state. Only the last move turns it into an [`End`].
 

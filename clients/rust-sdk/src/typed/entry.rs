@@ -1,4 +1,4 @@
-//! Where a typed role begins: at its first state, or at the loop that its checkpoint names.
+//! Saves a typed role's checkpoints, and decides where the role begins: at its first state, or at the loop that its checkpoint names.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

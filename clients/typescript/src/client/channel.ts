@@ -1,4 +1,4 @@
-/** gRPC calls on one HTTP/2 connection. */
+/** Implements the client's gRPC calls to a node over one HTTP/2 connection. */
 
 import { type ClientHttp2Session, type IncomingHttpHeaders, connect, constants } from "node:http2";
 

@@ -1,4 +1,4 @@
-/** The part of the protobuf wire format that `apps.proto` uses: unsigned integers and length-delimited fields. */
+/** Encodes and decodes the part of the protobuf wire format that `apps.proto` uses: unsigned integers and length-delimited fields. */
 
 type Value = number | bigint | boolean | string | Uint8Array | Fields | undefined;
 

@@ -1,4 +1,4 @@
-/** Chooses the node and the connection for each attempt of a call, and decides whether to retry. */
+/** Chooses the node and the connection for each attempt of a client's gRPC call, and decides whether to retry. */
 
 import { setTimeout as sleep } from "node:timers/promises";
 

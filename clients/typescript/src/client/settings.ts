@@ -1,4 +1,4 @@
-/** Where the cluster is and how to authenticate, from options or the environment variables of the CLI. */
+/** Resolves a client's endpoints, credentials and TLS settings from its options or the environment variables of the CLI. */
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,7 @@
-/** Digests a value field by field. The order of keys and of a set, and the names of classes, make no difference. */
+/**
+ * Hashes a value field by field, so that a replay can tell which argument or field differs from the record. The order of keys and of a set,
+ * and the names of classes, make no difference.
+ */
 
 import { createHash } from "node:crypto";
 import { types } from "node:util";

@@ -1,5 +1,5 @@
 /**
- * A JSON document followed by raw buffers, for values that JSON cannot hold. All SDKs share the format.
+ * Writes and reads an *envelope*: a JSON document followed by raw buffers, for values that JSON cannot hold. All SDKs share the format.
  *
  * Layout: the document's length (4 bytes, big-endian), the document, and the buffers, each aligned to 16 bytes. In the
  * document, an object `{"$rk": [kind, ...]}` stands for a value of that kind.

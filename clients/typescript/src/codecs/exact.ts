@@ -1,4 +1,4 @@
-/** The encoding of step results and checkpoints: a value comes back equal and of the same type, or is refused. */
+/** Encodes and decodes step results and checkpoints: a value comes back equal and of the same type, or is refused. */
 
 import { PayloadError } from "../errors.js";
 import { asNdArray } from "./arrays.js";

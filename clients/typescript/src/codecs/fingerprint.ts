@@ -1,4 +1,4 @@
-/** Hashes a value so that equal values have the same digest in every process. */
+/** Hashes a step's call, so that the agent recognises it after a rollback. Equal values have the same digest in every process. */
 
 import { createHash } from "node:crypto";
 

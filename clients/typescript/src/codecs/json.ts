@@ -1,5 +1,6 @@
 /**
- * JSON with exact integers. A `bigint` is written as an ordinary number, and an integer from 2^53 on is read as a `bigint`.
+ * Writes and parses JSON with exact integers. A `bigint` is written as an ordinary number, and an integer from 2^53 on is read as a
+ * `bigint`.
  *
  * Where that would change a value's type, as for `5n` or `1e20`, the *marks* say which of the text's integers are `bigint`s.
  */

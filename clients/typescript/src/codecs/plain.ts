@@ -1,4 +1,4 @@
-/** The encoding of values that other programs read: JSON, or an envelope for bytes, arrays and unusual numbers. */
+/** Encodes and decodes the values that other programs read: as JSON, or in an envelope for bytes, arrays and unusual numbers. */
 
 import { deflateRawSync, inflateRawSync } from "node:zlib";
 

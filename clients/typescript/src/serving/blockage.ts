@@ -1,4 +1,4 @@
-/** Ends a worker that owns its process and stays blocked, because it could never reconnect. Runs in the thread of the sockets. */
+/** Exits a worker that owns its process if its event loop stays blocked, because it could never reconnect. Runs in the sockets' thread. */
 
 import { writeSync } from "node:fs";
 import { Session } from "node:inspector";

@@ -1,4 +1,4 @@
-"""Subprocesses for the roles' event loop on Windows, where a selector can wait for neither pipes nor processes."""
+"""Runs the subprocesses of the roles' event loop with threads on Windows, where a selector can wait for neither pipes nor processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Threads for synchronous steps.
+"""Implements the pool of threads in which synchronous steps run.
 
 Unlike those of `ThreadPoolExecutor`, an idle one ends, and a hung one does not keep the process alive.
 """

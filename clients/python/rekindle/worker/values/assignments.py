@@ -1,5 +1,5 @@
-"""Finds from a step's code which objects it can change. Comparing an object shows that it has changed, but not who
-changed it.
+"""Finds from a step's bytecode which variables and attributes it can assign, and on which it branches. `mutations` needs this because
+comparing an object shows that it has changed, but not who changed it.
 """
 
 from __future__ import annotations

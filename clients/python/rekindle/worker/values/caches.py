@@ -1,4 +1,6 @@
-"""Recognises what a process has cached. Such contents come from its history, so another process has different ones."""
+"""Finds the app's objects, such as API clients, that a function with `functools.cache` holds. They count as state of the process and not of
+the role, because another process has cached different ones.
+"""
 
 from __future__ import annotations
 

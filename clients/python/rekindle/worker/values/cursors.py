@@ -1,4 +1,5 @@
-"""Lets the watch for changes see the objects of the standard library that a step advances: iterators, hashes, queues and events.
+"""Reads and restores the state of the standard library's iterators, hashes, queues and events, so that `mutations` sees a step advance
+them.
 
 A replay moves such an object to the same position. A hash has no such operation, nor has a generator that is not exhausted, so a
 change to one is a loss. That of a generator counts only once the role uses it again.

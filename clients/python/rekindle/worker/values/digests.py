@@ -1,4 +1,5 @@
-"""Digests the values of a request. Journals store the result, so any change to it needs a new `VERSION`.
+"""Hashes the arguments of a role's call, so that a replay can tell whether it makes the recorded call. Journals store the result, so any
+change to it needs a new `VERSION`.
 
 Data counts by value, whatever the order of its keys or members. Each field of a class has a digest of its own, over all
 the objects at that place, so that the agent can name a changed field and ignore an added one.

@@ -1,4 +1,4 @@
-"""Decides which attributes of an object with a connection a replay restores."""
+"""Decides which attributes of a *holder*, an object that holds a connection, a replay restores when it repeats a step's changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How each type of object is read and written when a step's changes to its arguments are detected and replayed."""
+"""Defines how to read and write the contents of each type of object, to detect a step's changes to its arguments and to replay them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Encodes scalar values for `digests`. Each function takes many values of one class, and may keep that list."""
+"""Reduces numbers, text and bytes to the forms that `digests` hashes. Each function takes many values of one class, and may keep that list.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Short descriptions of a step's arguments and result, for the session's timeline.
+"""Builds short descriptions of a step's arguments, result and error, for the session's timeline.
 
 The time taken is bounded by the length of the text. No `__repr__` of the app or its libraries is called: one may be
 slow, run a query, or print a credential.

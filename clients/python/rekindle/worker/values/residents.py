@@ -1,4 +1,6 @@
-"""Names the objects of which each worker process has its own: `ctx`, `ctx.loaded`, globals, and their direct members."""
+"""Names the objects of which each worker process has its own: `ctx`, `ctx.loaded`, globals, and their direct members. A record of a call
+can then refer to such an object by its name, under which another process finds its own.
+"""
 
 from __future__ import annotations
 

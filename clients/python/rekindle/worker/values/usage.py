@@ -1,4 +1,6 @@
-"""Finds from source code how a compensation and the code around it use its variables. Without source, it answers cautiously."""
+"""Analyses source code for the variables and fields that a compensation and the code around it use, and for the constants in a lambda. The
+SDK records and compares steps with these facts. Without source, the answers are cautious.
+"""
 
 from __future__ import annotations
 

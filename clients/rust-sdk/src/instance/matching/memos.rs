@@ -1,5 +1,5 @@
-//! *Memos*: small values that a role stores through the agent for its later replays. They are not journal events, so a
-//! replay need not repeat them.
+//! Keeps *memos*, small values that a role stores through the agent for its later replays, and stops a replay that is found to differ.
+//! Memos are not journal events, so a replay need not repeat them.
 
 use std::collections::BTreeMap;
 
