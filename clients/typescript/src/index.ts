@@ -7,7 +7,7 @@ export type { AppOptions, HostingOptions, RoleFunction, RoleOptions, ScheduleOpt
 export type { Workflow, WorkflowOptions } from "./app.js";
 export { Client } from "./client/client.js";
 export type { ListOptions, StartOptions } from "./client/client.js";
-export type { ClientOptions } from "./client/settings.js";
+export type { ClientOptions } from "./client/options.js";
 export type { EraseOptions, Erasure } from "./client/erasures.js";
 export type { ScheduleInfo, Schedules, SetScheduleOptions } from "./client/schedules.js";
 export { Handle } from "./client/handle.js";

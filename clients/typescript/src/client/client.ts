@@ -9,9 +9,10 @@ import { type EraseOptions, type Erasure, erase } from "./erasures.js";
 import { Handle } from "./handle.js";
 import { appName, labelTexts, sessionInfo, statusNumber, toPayload } from "./messages.js";
 import type { SessionInfo, Status } from "./models.js";
+import type { ClientOptions } from "./options.js";
 import { Router } from "./router.js";
 import { Schedules } from "./schedules.js";
-import { type ClientOptions, resolveSettings } from "./settings.js";
+import { resolveSettings } from "./settings.js";
 
 declare module "../errors.js" {
   interface InputMismatch {

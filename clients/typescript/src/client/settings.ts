@@ -4,9 +4,10 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { rootCertificates } from "node:tls";
 
-import { type Duration, milliseconds } from "../durations.js";
+import { milliseconds } from "../durations.js";
 import { InvalidRequest } from "../errors.js";
 import { readText } from "../text.js";
+import type { ClientOptions } from "./options.js";
 
 const DEFAULT_ENDPOINTS = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
 /** One such endpoint decides for all, because nodes name the leader and the agents without a scheme. */
@@ -18,19 +19,6 @@ const SYSTEM_BUNDLES = [
   "/etc/ssl/ca-bundle.pem",
   "/etc/ssl/cert.pem",
 ];
-
-/** Each option defaults to the CLI's environment variable, such as `REKINDLE_ENDPOINTS` or `REKINDLE_TOKEN_FILE`. */
-export interface ClientOptions {
-  /** `host:port` of some or all nodes, as a list or separated by commas. `https://host:port` requires TLS. */
-  endpoints?: string | readonly string[];
-  /** How long a call is retried while no leader answers. Default: 30 s. */
-  timeout?: Duration;
-  token?: string;
-  tokenFile?: string;
-  secretFile?: string;
-  /** Holds `ca.pem`, `cert.pem` and `key.pem`. With a worker token, `ca.pem` is enough. */
-  tlsDir?: string;
-}
 
 export interface Settings {
   readonly endpoints: readonly [string, ...string[]];

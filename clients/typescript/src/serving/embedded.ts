@@ -6,7 +6,7 @@
 import { createInterface } from "node:readline";
 
 import { Binary } from "../binary.js";
-import type { ClientOptions } from "../client/settings.js";
+import type { ClientOptions } from "../client/options.js";
 import { AppError, UsageError } from "../errors.js";
 
 type Announcement = { directory: string; endpoints: string[]; secret_file: string } | { error: string | { message: string } };

@@ -1,5 +1,5 @@
 import type { StartOptions } from "../client/client.js";
-import type { ClientOptions } from "../client/settings.js";
+import type { ClientOptions } from "../client/options.js";
 import type { Duration } from "../durations.js";
 
 /** Without `endpoints` or `REKINDLE_ENDPOINTS`, an embedded cluster runs on `.rekindle/`, or on `REKINDLE_DIR`. */

@@ -7,7 +7,7 @@ import { randomInt } from "node:crypto";
 
 import { App } from "../app.js";
 import { Client } from "../client/client.js";
-import type { ClientOptions } from "../client/settings.js";
+import type { ClientOptions } from "../client/options.js";
 import { resolveSettings } from "../client/settings.js";
 import { milliseconds } from "../durations.js";
 import { UsageError } from "../errors.js";
