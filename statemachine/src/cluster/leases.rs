@@ -1,4 +1,5 @@
-//! Defines the records of agents' leases, and each agent's *duty*: whether it accepts new roles, is cordoned or is draining.
+//! Checks whether a run of an agent still holds its lease, and whether it may be given a session. It also defines the identity and
+//! credential of such a run, and an agent's *duty*: whether it accepts new roles, is cordoned or is draining.
 //!
 //! A lease begins with [`Command::RegisterAgent`](crate::command::Command::RegisterAgent) and ends with
 //! [`Command::ExpireAgent`](crate::command::Command::ExpireAgent) or with another instance of the same agent. The
