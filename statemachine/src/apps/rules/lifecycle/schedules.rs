@@ -61,7 +61,8 @@ pub(crate) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
     let begin_by = found.schedule.max_late_ms.map(|ms| EntryTime(tick.at.0.saturating_add(ms)));
     let is_late = begin_by.is_some_and(|time| time <= context.now);
     let is_unfinished = found.row.session.is_some_and(|previous| context.state.session(previous).is_some());
-    let overlaps = is_unfinished && !found.schedule.overlap && !is_late;
+    let allows_overlap = found.schedule.overlap;
+    let overlaps = is_unfinished && !allows_overlap && !is_late;
     let outcome = if is_late || overlaps {
         Ok(AppReply::Started { created: false })
     } else {
@@ -73,8 +74,11 @@ pub(crate) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
         return outcome;
     }
     let created = (outcome == Ok(AppReply::Started { created: true })).then_some(Generation(context.entry));
+    // The other ticks that are due overlap with the new session, even if it ends before the leader has proposed them.
+    let skips_due_ticks = has_counts && created.is_some() && !allows_overlap;
+    let passed = if skips_due_ticks { tick.at.max(context.now) } else { tick.at };
     schedule_states::table(context.state, &tick.app)?.change(&tick.schedule, |row| {
-        row.at = tick.at;
+        row.at = passed;
         row.session = created.or(row.session);
         row.skipped.late += u64::from(is_late);
         row.skipped.overlap += u64::from(overlaps && has_counts);
