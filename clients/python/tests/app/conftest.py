@@ -6,8 +6,9 @@ import rekindle
 from tools.cluster import Cluster
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory):
+    """One for each file, because an app that one file deploys could not be served by another."""
     directory = tmp_path_factory.mktemp("shared")
     with Cluster(directory, nodes=1, blobs=directory / "blobs") as cluster:
         yield cluster
