@@ -8,7 +8,7 @@ import warnings
 from importlib import metadata
 
 SUPPORTED = {
-    "pydantic-ai": {"pydantic-ai-slim": ("2.84", "2.85")},
+    "pydantic-ai": {"pydantic-ai-slim": ("2.84", "2.86")},
     "openai-agents": {"openai-agents": ("0.30", "0.31")},
     "langgraph": {
         "langchain-core": ("1.9", "2"),
