@@ -50,6 +50,9 @@ pub struct RewindOptions {
     /// The choices for the answers past the line. From feature level 12 on, set for every rewind that is no repair.
     #[serde(skip_serializing_if = "is_default")]
     pub answers: Option<Choices>,
+    /// The number of signals that the session had when the leader planned the rewind. Set together with `answers`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub signals: Option<u64>,
 }
 
 /// The options that only `session repair` has.

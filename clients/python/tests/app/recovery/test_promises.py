@@ -104,6 +104,22 @@ def test_a_rewind_to_new_code_first_replays_what_it_keeps(cluster):
     assert kept.result(TIMEOUT) == ["first", "other"]
 
 
+@pytest.mark.parametrize("ask_again", [[], ["finish"]])
+@pytest.mark.parametrize("command", ["rewind", "repair"])
+def test_a_signal_that_follows_a_rewind_or_a_repair_counts_although_no_agent_has_performed_it(cluster, command, ask_again):
+    deploy(cluster)
+    handle = waiting(cluster.admin.start("promises.two_steps"))
+    until(lambda: handle.status().agent is None)
+    cluster.stop("agent")
+    try:
+        getattr(handle, command)(step="second", confirm=["second"], ask_again=ask_again)
+        handle.send("finish")
+    finally:
+        cluster.start_agent()
+    assert handle.result(TIMEOUT, or_paused=True) == ["first", "second"]
+    assert [it.origin for it in handle.status().rollbacks] == [command]
+
+
 def test_a_new_agent_that_rolls_a_role_back_delivers_each_signal_once(cluster, tmp_path):
     effects = tmp_path / "effects"
     handle = cluster.admin.start("promises.collect", str(tmp_path))

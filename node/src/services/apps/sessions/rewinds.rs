@@ -86,6 +86,7 @@ pub(super) async fn go_back(
             "session `{id}` has finished, so it cannot be {done}\nhint: `rekindle session fork` continues it under a new id"
         )));
     };
+    options.signals = options.answers.is_some().then_some(current.signals.count);
     let (session, target) = run_blocking(|| match options.repair.as_mut().zip(named) {
         Some((repair, named)) => current.aim_repair(&own.spec, level, named, repair),
         None => aim(current, &own.spec, request).map(|target| (Cow::Borrowed(&**current), Some(target))),

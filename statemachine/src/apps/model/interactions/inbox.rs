@@ -268,7 +268,8 @@ impl Signal {
 pub struct Signals {
     /// The signals that no role has consumed yet.
     pub(crate) buffered: Vec<Signal>,
-    pub(crate) count: u64,
+    /// The number of the latest signal.
+    pub count: u64,
     pub(crate) inbox: Option<Box<Inbox>>,
     pub(crate) successor: Option<Box<Successor>>,
 }

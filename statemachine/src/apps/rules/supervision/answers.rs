@@ -45,7 +45,8 @@ impl Preview<'_> {
         terms: &mut Terms,
     ) -> Result<Vec<AffectedStep>, String> {
         let choices = Choices { kept: repair.kept.clone(), asked_again: repair.asked_again.clone() };
-        let (mut signals, callbacks) = (self.signals.to_vec(), self.callbacks(cuts));
+        let mut signals = self.earlier_signals(repair.open_urls.as_ref().map(|it| it.signals), cuts);
+        let callbacks = self.callbacks(cuts);
         for cut in cuts {
             repeat_signals(&mut signals, cut, self.past(cut), Origin::Repair);
         }
@@ -99,6 +100,20 @@ impl Preview<'_> {
         Ok(entries)
     }
 
+    /// The buffered signals that the command decides about: the `planned` ones, and those before one that a role has taken since.
+    ///
+    /// The others count as if they had arrived after the cut. The command may have returned before they were sent, so they must neither
+    /// undo it nor be withdrawn by it.
+    fn earlier_signals(&self, planned: Option<u64>, cuts: &[Cut]) -> Vec<Signal> {
+        let taken = cuts.iter().flat_map(|cut| self.past(cut)).filter_map(|event| match event {
+            Event::Signal(signal) => Some(signal.number),
+            Event::Taken(taken) => taken.signal,
+            _ => None,
+        });
+        let last = taken.fold(planned.unwrap_or(u64::MAX), u64::max);
+        self.signals.iter().filter(|it| it.number <= last).cloned().collect()
+    }
+
     /// The open URLs without a choice that a step has handed out which now gets another result. Their holders may have seen the old one.
     fn urls_of_supplied(&self, answers: &Answers, terms: &Terms) -> Vec<AffectedStep> {
         let call = terms.supply.as_ref().and_then(|it| self.ledger.effects_of(it.role)?.call(&it.key));
@@ -110,10 +125,13 @@ impl Preview<'_> {
     pub(super) fn decide_rewound_answers(
         &self,
         choices: &Choices,
+        planned: Option<u64>,
         cuts: &[Cut],
         terms: &mut Terms,
     ) -> Result<Vec<AffectedStep>, String> {
-        let (mut signals, callbacks, mut entries) = (self.signals.to_vec(), self.callbacks(cuts), Vec::new());
+        let mut signals = self.earlier_signals(planned, cuts);
+        let callbacks = self.callbacks(cuts);
+        let mut entries = Vec::new();
         for cut in cuts {
             withdraw_answers(&mut signals, cut);
             repeat_signals(&mut signals, cut, self.past(cut), Origin::Rewind);

@@ -8,10 +8,10 @@ use rekindle_protocol::network::Network;
 
 use super::cuts::repeat_signals;
 use super::trace::Trace;
-use crate::apps::model::interactions::ledger::{Choices, Kind, Supply, Terms};
+use crate::apps::model::interactions::ledger::{Kind, Supply, Terms};
 use crate::apps::model::{
-    AffectedStep, Attempt, Cut, Event, Fate, Origin, RepairOptions, Rewind, Rollback, Rollbacks, Signal, Target,
-    Verdict, limits, truncated,
+    AffectedStep, Attempt, Cut, Event, Fate, Origin, RepairOptions, Rewind, RewindOptions, Rollback, Rollbacks, Signal,
+    Target, Verdict, limits, truncated,
 };
 use crate::printable::excerpt;
 
@@ -83,7 +83,7 @@ impl Preview<'_> {
         }
         rollback.terms = Some(terms);
         match (&options.repair, &rewind.target) {
-            (None, _) => self.plan_rewind(rollback, options.answers.as_ref()),
+            (None, _) => self.plan_rewind(rollback, options),
             (Some(repair), Some(Target { role, step: Some(key) })) => {
                 self.plan_repair(rollback, Some((*role, key)), repair, &options.confirmed)
             }
@@ -92,10 +92,11 @@ impl Preview<'_> {
         }
     }
 
-    /// Completes the rollback of `session rewind`. It has no `choices` below feature level 12.
-    fn plan_rewind(&self, mut rollback: Rollback, choices: Option<&Choices>) -> Result<Rollback, String> {
-        let Some(choices) = choices else { return Ok(self.complete(rollback)) };
-        let answers = self.decide_rewound_answers(choices, &rollback.cuts, rollback.terms.get_or_insert_default())?;
+    /// Completes the rollback of `session rewind`. It has no choices below feature level 12.
+    fn plan_rewind(&self, mut rollback: Rollback, options: &RewindOptions) -> Result<Rollback, String> {
+        let Some(choices) = &options.answers else { return Ok(self.complete(rollback)) };
+        let terms = rollback.terms.get_or_insert_default();
+        let answers = self.decide_rewound_answers(choices, options.signals, &rollback.cuts, terms)?;
         let mut plan = self.complete(rollback);
         plan.steps.retain(|step| step.fate != Fate::Emitted);
         plan.steps.extend(self.outputs(&plan.cuts));
