@@ -330,7 +330,10 @@ def test_a_child_gets_a_result_or_runs_again(cluster, admin):
     name = f"{app.name}.estimate"
     with pytest.raises(InvalidRequest):
         handle.repair(name, result="cheap")
-    assert [it.fate for it in handle.repair(name, result=1, dry_run=True).steps] == ["unchanged", "supplied", "compensated"]
+    *children, charged = handle.repair(name, result=1, dry_run=True).steps
+    # The plan has the children in the order in which they have ended.
+    assert [it.fate for it in sorted(children, key=lambda it: it.key)] == ["unchanged", "supplied"]
+    assert charged.fate == "compensated"
     handle.repair(name, result=1)
     asks(handle, "end", 101)
     PRICES[handle.id] = 7
