@@ -45,7 +45,8 @@ fn a_repair_neither_repeats_nor_drops_a_signal_to_another_session() {
 
 #[test]
 fn an_approval_counts_only_for_the_value_that_its_sender_saw() {
-    for seed in seeds(120, 5_000) {
+    // In seed 4400 the repair pauses twice, and the second hint has to repeat a confirmation.
+    for seed in seeds(120, 5_000).chain([4_400]) {
         if let Err(violation) = Run::with_approvals(seed).finish() {
             panic!("seed {seed}: {violation}");
         }

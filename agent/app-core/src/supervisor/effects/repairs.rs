@@ -136,6 +136,9 @@ fn objection(cause: &str, has_changed_url: bool, env: &Env, calls: &CallLog) -> 
         matches!(fate, Some(Fate::Irreversible | Fate::Uncompensated)) && is_unconfirmed(it)
     };
     let mut open: Vec<_> = calls.state.leftovers().filter(|(.., it)| it.open_repair().is_some()).collect();
+    // The pause asks about every unclaimed effect again, so `resume` also demands the confirmations of an earlier pause.
+    let names: BTreeSet<&str> =
+        open.iter().filter(|(role, _, it)| stays(*role, it)).map(|(.., it)| it.call.listed_name()).collect();
     open.retain(|(.., it)| it.consent != Consent::Given);
     open.sort_by_key(|(.., it)| it.call.place.rank);
     let (lasting, mut reused): (Vec<_>, Vec<_>) =
@@ -160,8 +163,8 @@ fn objection(cause: &str, has_changed_url: bool, env: &Env, calls: &CallLog) -> 
         return None;
     }
     let needs_flags = env.rules.explicit_choices && calls.state.answers.is_some();
-    let names: BTreeSet<&str> = lasting.iter().filter(|_| needs_flags).map(|(.., it)| it.call.listed_name()).collect();
-    let flags: Vec<String> = names.into_iter().map(|name| format!("--confirm {}", shell_word(name))).collect();
+    let flags: Vec<String> =
+        names.into_iter().filter(|_| needs_flags).map(|name| format!("--confirm {}", shell_word(name))).collect();
     let arguments = with_flags(&env.id_for_shell(), &flags.join(" "));
     Some(format!(
         "the repair would {}, because {cause}; nothing has been compensated{hints}\n\

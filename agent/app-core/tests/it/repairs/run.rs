@@ -312,7 +312,7 @@ impl Run {
             choices,
             confirmed,
         }));
-        self.cluster.apply(command).map(drop).map_err(|second| format!("`{refusal}` is followed by `{second}`"))
+        self.cluster.apply(command).map(drop).map_err(|second| format!("`{reason}` is followed by `{second}`"))
     }
 
     /// Moves the sleeping session to a new revision with the same protocol.
