@@ -42,11 +42,11 @@ impl StateMachine {
             }
             schedules.extend(names.into_iter().map(|schedule| (name.clone(), schedule.to_owned())));
         }
-        // Resuming the others would also accept whatever their own pauses ask.
+        // Resuming the others would also accept whatever their own pauses ask, or lift the pause that an ancestor shares with them.
         let label = |session: &mut SessionHead| {
             session.labels.insert(PAUSED_BY_RESTORE_LABEL.to_owned(), saved_at.to_owned());
         };
-        self.state.apps.change_all(|session| session.lifecycle.pause.is_none(), label);
+        self.state.apps.change_all(|session| !session.lifecycle.is_halted(), label);
         // A timeout overrides a pause, and would compensate a session that has completed since the backup.
         let when = (self.state.level, self.app_time());
         postponement::suspend_timeouts(&mut self.state.apps, &mut self.app_index, when);

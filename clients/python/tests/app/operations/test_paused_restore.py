@@ -28,6 +28,10 @@ async def order(ctx, ledger):
     await charge(ledger)
 
 @app.workflow
+async def basket(ctx, ledger):
+    await ctx.call(order, ledger)
+
+@app.workflow
 async def clock(ctx):
     return ctx.now().timestamp()
 
@@ -79,3 +83,21 @@ def test_a_restore_runs_nothing_until_resumed_and_keeps_real_time(tmp_path: Path
         marked = new.json("session", "list", "--label", f"restored_from={order.status().labels['restored_from']}")
         assert {"order", limited.id} <= {session["id"] for session in marked["sessions"]}
         assert all(session["workflow"] == "order" for session in marked["sessions"])
+
+
+def test_resuming_a_restored_cluster_leaves_the_child_of_a_paused_session_paused(tmp_path: Path) -> None:
+    for name in ("code", "old", "new"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "code" / "app.py").write_text(APP)
+    ledger, backup = tmp_path / "ledger", tmp_path / "backup"
+    with Cluster(tmp_path / "old", nodes=1) as old, old.client() as client:
+        old.deploy(tmp_path / "code" / "app.py")
+        client.start("shop.order", str(ledger), id="order")
+        basket = client.start("shop.basket", str(ledger), id="basket")
+        (child,) = until(lambda: list(client.list(labels={"parent": "basket"})))
+        basket.pause("disputed")
+        old.cli("cluster", "snapshot", "save", backup)
+
+    with Cluster(tmp_path / "new", nodes=1, snapshot=backup) as new, new.client() as client:
+        new.resume_restored()
+        assert [client.session(id).status() == "paused" for id in ("order", "basket", child.id)] == [False, True, True]
