@@ -7,6 +7,7 @@ mod imports;
 mod inheritance;
 mod leases;
 mod limits;
+mod revisions;
 mod sessions;
 mod several_limits;
 mod shown_steps;

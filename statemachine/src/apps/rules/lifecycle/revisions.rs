@@ -28,9 +28,9 @@ pub(crate) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -
     }
     schedule_states::check_deploy(context.state, spec)?;
     if context.state.revisions.len() >= limits::REVISIONS
-        && let Some(oldest) = idle_versions(context, None).first()
+        && let Some(oldest) = idle_versions(context, None).first().copied().or_else(|| idle_upload(context))
     {
-        context.state.revisions.remove(oldest);
+        context.state.revisions.remove(&oldest);
     }
     if context.state.revisions.len() >= limits::REVISIONS {
         return Err(Refusal::Limit(format!(
@@ -109,6 +109,12 @@ fn idle_versions(context: &ApplyContext<'_>, app: Option<&str>) -> Vec<RevisionI
             && context.state.latest(&spec.app).is_none_or(|(latest, _)| latest != *id)
     };
     context.state.revisions().filter(is_idle).map(|(id, _)| id).collect()
+}
+
+/// The oldest upload that is kept only for a rollback.
+fn idle_upload(context: &ApplyContext<'_>) -> Option<RevisionId> {
+    let named = context.state.revisions().filter(|(_, it)| !it.spec.is_attached() && !it.spec.version.is_empty());
+    named.map(|(id, _)| id).find(|id| context.index.sessions_of(*id) == 0 && !context.state.takes_sessions(*id))
 }
 
 fn make_latest(context: &mut ApplyContext<'_>, id: RevisionId, spec: &RevisionSpec) {
