@@ -124,6 +124,7 @@ fn a_file_that_was_changed_anywhere_is_refused() {
 }
 
 /// Saves 600 KB at each of three borders and then idles, or notes that it has resumed from such a checkpoint. `B` answers each item.
+/// Its output precedes the last checkpoint, so clients see it only once the cluster has stored that checkpoint.
 const SAVER: &str = r#"
 exec python3 -c '
 import json, signal, sys
@@ -141,16 +142,17 @@ start = read("start")
 if start["checkpoint"] == "x" * 600_000:
     open("resumed." + start["role"], "w").close()
     signal.pause()
-for _ in range(3):
+for number in range(3):
     if ask("border", type="border")["save"]:
         ask("stored", type="checkpoint", data="x" * 600_000)
+    if number == 1:
+        print(json.dumps({"type": "output", "data": number}), flush=True)
     if start["role"] == "A":
         print(json.dumps({"type": "send", "to": "B", "label": "item"}))
         ask("message", type="receive")
     else:
         ask("message", type="receive")
         print(json.dumps({"type": "send", "to": "A", "label": "ok"}), flush=True)
-open("idle." + start["role"], "w").close()
 signal.pause()
 '
 "#;
@@ -164,7 +166,10 @@ fn a_backup_contains_the_checkpoints_of_the_blob_store() {
     let [url, other] = [&store, &other].map(|path| format!("file://{path}"));
     let agents = ["east", "west"].map(|name| site.agent_with(name, &["--blobs", &url]));
     site.run();
-    wait_for("the checkpoints", || ["idle.A", "idle.B"].iter().all(|name| site.path(name).exists()));
+    wait_for("the last checkpoints to be stored", || {
+        let outputs = finish(&mut site.client(&["session", "output", "s"]));
+        String::from_utf8_lossy(&outputs.stdout).lines().count() == 2
+    });
 
     let save = |flags: &[&str]| {
         finish(site.client(&["cluster", "snapshot", "save", &file, "-o", "json", "--timeout", "60s"]).args(flags))
