@@ -32,7 +32,9 @@ async fn an_agent_is_suspended_without_a_lease_and_resumes_if_it_has_not_expired
 #[tokio::test]
 async fn a_superseded_agent_exits() {
     let leader = Leader::start(1, LEASE).await;
-    let host = Host::start(&leader).await;
+    let mut host = Host::start(&leader).await;
+    host.event(has_leader).await;
+    let hellos = leader.hellos("one");
     assert_eq!(host.agent.failed(), None);
     leader.supersede("one", "127.0.0.1:7299").await;
     tokio::time::timeout(TEST_TIMEOUT, host.agent.wait()).await.expect("it ends");
@@ -40,7 +42,7 @@ async fn a_superseded_agent_exits() {
     let failed = host.agent.failed().expect("a reason");
     assert_eq!(failed, AgentError::Superseded { agent, address: "127.0.0.1:7299".to_owned() });
     assert!(failed.to_string().starts_with("another agent named `one` took over from 127.0.0.1:7299;"));
-    assert_eq!(leader.hellos("one"), 1, "it does not come back");
+    assert_eq!(leader.hellos("one"), hellos, "it does not come back");
 }
 
 #[tokio::test]
@@ -50,8 +52,10 @@ async fn a_dismissed_agent_starts_afresh_and_reports_which_lease_it_held() {
     let first = leader.hello("one", 0).await;
     assert_eq!(first.held_instance, 0);
     host.event(has_leader).await;
+    // An attempt that has timed out leaves a hello too.
+    let hellos = leader.hellos("one");
     leader.dismiss("one").await;
-    let second = leader.hello("one", 1).await;
+    let second = leader.hello("one", hellos).await;
     assert_eq!(second.held_instance, first.instance);
     assert_ne!(second.instance, first.instance);
     host.agent.shutdown().await;
