@@ -256,7 +256,9 @@ def test_an_erasure_deletes_the_schedules_with_its_labels(tmp_path: Path) -> Non
         assert client.erase(labels={"tenant": "<label of eve>"}, dry_run=True).schedules == ["digests/eve"]
         for name in ("ada", "eve"):
             receipt = client.erase(labels={"tenant": f"<label of {name}>"}, terminate=True)
-            assert (receipt.schedules, receipt.confirmed, receipt.warnings) == ([f"digests/{name}"], True, [])
+            # The termination may interrupt a step of Ada's latest tick.
+            warnings = [it for it in receipt.warnings if "orphaned steps of 1 session (digests:ada:" not in it]
+            assert (receipt.schedules, receipt.confirmed, warnings) == ([f"digests/{name}"], True, [])
             assert not [place for place in receipt.out_of_reach if "schedule" in place]
             assert not found(cluster, name, key)
         assert not sessions(client, "ada")
