@@ -163,6 +163,7 @@ def test_a_rewind_asks_again_and_a_fork_borrows_only_an_answered_link(cluster, c
     http(own, {"label": "remark", "payload": "fork"})
     assert fork.result(TIMEOUT) == [["approve", None], ["remark", "fork"]]
     job.handle.rewind("shop", step="note", force=True, confirm=["mail"])
+    until(lambda: job.handle.status().rollbacks)
     assert "Already answered" in http(first)[1]
     again = until(lambda: [url for url in job.mail() if "<form" in http(url)[1]])
     http(again[0], {"label": "remark", "payload": "original"})
