@@ -126,6 +126,7 @@ def test_the_timeline_calls_neither_a_rewind_an_error_nor_a_wait_a_timer(shop):
     start(shop, "rounds", "rewound")
     until(lambda: shop.json("session", "show", "rewound")["questions"])
     shop.cli("session", "rewind", "rewound", "--step", "second", "--confirm", "second")
+    until(lambda: shop.json("session", "show", "rewound")["rollbacks"])
     printed = shop.cli("session", "show", "rewound", "--steps").stdout
     assert re.search(r"recovery +rewind *\n +cause: ", printed) and "error:" not in printed
     assert re.search("wait +wait for go", printed) and "timer" not in printed
@@ -175,6 +176,8 @@ def test_terminating_a_restored_parent_does_not_compensate_its_child(tmp_path):
         cluster.cli("cluster", "snapshot", "save", backup := tmp_path / "backup")
     with Cluster(tmp_path, nodes=1, snapshot=backup) as restored, restored.client() as client:
         client.session("parent").terminate()
+        # A session that had an agent at the backup pauses once the leader has released it.
+        until(lambda: client.session(child).status().status != "running")
         assert client.session(child).status().status == "paused"
         client.session(child).resume()
         client.session(child).send("go")
