@@ -226,6 +226,7 @@ def test_a_tick_that_only_waits_for_a_service_is_skipped_when_it_is_late(desk):
 def test_all_services_scale_from_zero(desk):
     for role in "triage", "notify", "billing":
         desk.cluster.stop(role)
+    until(lambda: desk.cluster.json("agent", "list")["agents"][0]["workers"] == 0)
     refund = desk.start("refund")
     until(lambda: [desk.awaiting(role) for role in ("triage", "notify", "billing")] == [1, 1, 0])
     (row,) = desk.cluster.cli("app", "list").stdout.splitlines()[1:]
