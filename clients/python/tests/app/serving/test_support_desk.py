@@ -32,7 +32,9 @@ class Desk:
         return process
 
     def serve_http(self, target, address):
-        self.launch(sys.executable, "-m", "uvicorn", target, "--no-access-log", "--port", address.partition(":")[2])
+        # By default, both sides drop an idle connection after 5 s, and a request may cross the server's close.
+        flags = ("--no-access-log", f"--timeout-keep-alive={TIMEOUT}")
+        self.launch(sys.executable, "-m", "uvicorn", target, *flags, "--port", address.partition(":")[2])
         http = self.stack.enter_context(httpx.Client(base_url=f"http://{address}", timeout=TIMEOUT, trust_env=False))
 
         def is_listening():
