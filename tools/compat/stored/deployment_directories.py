@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tools.cluster import until
 
-from ..scratch import Scratch, scratch
+from ..scratch import LONG_LEASE, Scratch, scratch
 from . import data_directories, refund_directories, sessions, workflow_sessions
 
 DIRECTORY = data_directories.DIRECTORY / "deployments"
@@ -205,7 +205,7 @@ def _prepare(cluster: Scratch) -> None:
 
 
 def _start(cluster: Scratch) -> None:
-    cluster.add_node()
+    cluster.add_node(LONG_LEASE)
     cluster.add_agent("west", workflow_sessions.blob_store(cluster))
 
 
