@@ -12,6 +12,8 @@ _LABEL_BYTES = 256
 
 def check_label(key: object, value: object) -> tuple[str, str]:
     """Returns the name and the text of a valid label, or raises `UsageError`."""
+    if value is None:
+        raise UsageError(f"the label `{key}` has the value None: give it a text, or leave it out")
     text = printable(str(value))
     if not isinstance(key, str) or max(len(printable(key).encode()), len(text.encode())) > _LABEL_BYTES:
         raise UsageError(f"a label's key must be a string, and it and the value at most {_LABEL_BYTES} bytes each")

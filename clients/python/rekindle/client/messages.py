@@ -160,11 +160,7 @@ def erasure(labels: Mapping[str, object] | None, ids: Iterable[object] | None) -
     """Builds the selection of `erase`."""
     if isinstance(ids, (str, bytes, Mapping)) or not isinstance(ids, (Iterable, type(None))):
         raise InvalidRequest(f"`ids` must be a list of ids, but is {ids!r}")
-    request = pb.AppEraseRequest(labels=_labels(labels), ids=[_text(str(id), "an id") for id in ids or ()])
-    for name, value in (labels or {}).items():
-        if value is None:
-            raise InvalidRequest(f"the label `{name}` has the value None")
-    return request
+    return pb.AppEraseRequest(labels=_labels(labels), ids=[_text(str(id), "an id") for id in ids or ()])
 
 
 def _past_ms(time: datetime | Duration) -> int:
@@ -363,6 +359,9 @@ def _payload(value: Any, what: str) -> pb.Payload:
 def _labels(labels: Mapping[str, object] | None) -> dict[str, str]:
     if not (labels is None or isinstance(labels, Mapping)):
         raise InvalidRequest(f'`labels` must map names to values, such as {{"team": "search"}}, but is {labels!r}')
+    for name, value in (labels or {}).items():
+        if value is None:
+            raise InvalidRequest(f"the label `{name}` has the value None")
     return {_text(key, "a label's name"): _text(str(text), "a label") for key, text in (labels or {}).items()}
 
 

@@ -21,6 +21,7 @@ def client():
     ("options", "message"),
     [
         ({"labels": ["urgent"]}, "`labels` must map names to values, such as"),
+        ({"labels": {"tenant": None}}, "the label `tenant` has the value None"),
         ({"sizes": [4]}, "`sizes` must map families to numbers, such as"),
         ({"sizes": {1: 4}}, "a family's name must be a string"),
     ],
@@ -40,6 +41,17 @@ def test_a_child_session_needs_an_app(solo, call):
     async def role(ctx):
         with pytest.raises(rekindle.UsageError, match=f"`ctx.{call}` takes an app.*use `ctx.step"):
             await getattr(ctx, call)(print)
+
+    run(solo(role))
+
+
+@pytest.mark.parametrize(
+    "call", [lambda ctx: ctx.label("tenant", None), lambda ctx: ctx.start("child", labels={"tenant": None})], ids=["own", "child"]
+)
+def test_a_role_cannot_give_a_label_the_value_none(solo, call):
+    async def role(ctx):
+        with pytest.raises(rekindle.UsageError, match="the label `tenant` has the value None"):
+            await call(ctx)
 
     run(solo(role))
 
