@@ -1,5 +1,5 @@
-"""Reads and restores the state of the standard library's iterators, hashes, queues and events, so that `mutations` sees a step advance
-them.
+"""Reads and restores the state of the standard library's iterators, random generators, hashes, queues and events, so that `mutations`
+sees a step advance them.
 
 A replay moves such an object to the same position. A hash has no such operation, nor has a generator that is not exhausted, so a
 change to one is a loss. That of a generator counts only once the role uses it again.
@@ -12,6 +12,8 @@ import gc
 import inspect
 import itertools
 import queue
+import random
+import struct
 import sys
 import threading
 from collections import deque
@@ -27,6 +29,7 @@ from .kinds import Kind, Position
 
 _ITERATOR_MODULES = ("builtins", "collections", "_collections", "itertools", "_csv")
 _MAX_COUNTED = 1 << 24
+_TWISTER = struct.Struct("<625I")
 
 
 def kind_of(cls: type, is_whole: bool) -> Kind | None:
@@ -50,6 +53,8 @@ def _of_class(cls: type) -> Kind | None:
         return Kind(_read_hash, _close)
     if cls is itertools.count:
         return Kind(lambda counter: [repr(counter)], _count_to)
+    if cls is random.Random:
+        return RANDOM
     if not issubclass(cls, Iterator) or cls.__module__ not in _ITERATOR_MODULES:
         return None
     if cls in (map, filter, zip):
@@ -124,6 +129,18 @@ def _count_to(counter: Iterator[Any], items: list[Any]) -> None:
     raise kinds.Unrepeatable("it has counted too far")
 
 
+def _read_random(generator: random.Random) -> list[Any]:
+    """The module's own generator, to which a function such as `random.choice` leads, belongs to the process."""
+    if generator is random.getstate.__self__:  # type: ignore[attr-defined]
+        return []
+    version, words, gaussian = generator.getstate()
+    return [version, _TWISTER.pack(*words), gaussian]
+
+
+def _write_random(generator: random.Random, items: list[Any]) -> None:
+    generator.setstate((items[0], _TWISTER.unpack(items[1]), items[2]))
+
+
 def _unfinished(items: Any) -> int:
     return int(items.unfinished_tasks if isinstance(items, queue.Queue) else items._unfinished_tasks)
 
@@ -143,3 +160,4 @@ def _write_queue(target: Any, items: list[Any]) -> None:
 
 
 QUEUE = Kind(_read_queue, _write_queue)
+RANDOM = Kind(_read_random, _write_random)

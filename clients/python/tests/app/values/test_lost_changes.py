@@ -7,6 +7,7 @@ import io
 import itertools
 import json
 import queue
+import random
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
@@ -277,6 +278,40 @@ def test_a_replay_moves_an_iterator_a_queue_or_an_event(make: Any, change: Any, 
         return await ctx.step("report", lambda seen: seen, read(value))
 
     assert json.loads(json.dumps(run(body))) == expected
+
+
+class Sampler:
+    def __init__(self, generator: random.Random) -> None:
+        self.generator, self.draws = generator, 0
+
+    def draw(self) -> float:
+        self.draws += 1
+        return self.generator.gauss(0, 1)
+
+
+@pytest.mark.parametrize("make", [lambda _: random.Random(3), lambda _: random.Random(), lambda ctx: ctx.random], ids=["seed", "none", "ctx"])
+@pytest.mark.parametrize("is_held", [False, True])
+def test_a_replay_advances_a_random_generator(make: Any, is_held: bool) -> None:
+    async def body(ctx: Context) -> Any:
+        sampler, drawn = Sampler(make(ctx)), []
+        for _ in range(3):
+            drawn.append(await (ctx.step("draw", sampler.draw) if is_held else ctx.step("draw", lambda it: it.gauss(0, 1), sampler.generator)))
+            await ctx.sleep("1h")
+        return len({*drawn, sampler.draw()})
+
+    assert run(body) == 4
+
+
+def test_a_replay_leaves_the_random_generators_of_the_process_alone() -> None:
+    async def body(ctx: Context) -> int:
+        await ctx.step("draw", lambda *draws: [draw() for draw in draws], random.random, random.SystemRandom().random)
+        drawn = set()
+        for _ in range(3):
+            await ctx.sleep("1h")
+            drawn.add(await ctx.step("next", lambda: random.random()))
+        return len(drawn)
+
+    assert run(body) == 3
 
 
 def test_a_replay_advances_the_source_of_a_batch() -> None:
