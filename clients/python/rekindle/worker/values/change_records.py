@@ -17,7 +17,7 @@ from ... import codecs
 from ...codecs import Body, Encoded, exact
 from ...codecs.state import SCALARS
 from ...errors import PayloadError
-from . import cursors, holders, kinds
+from . import cursors, documents, holders, kinds
 from .kinds import Kind, Unrepeatable
 
 CONTENT_TYPE = "application/vnd.rekindle.changes"
@@ -182,8 +182,8 @@ def repeat(roots: tuple[Any, ...], changes: list[Change], is_shared: bool, repea
             if is_made or (is_shared and _may_be_undone(change, items) and not cursors.is_cursor(value)):
                 continue
             is_as_found = is_swap or change.before in (digest, kinds.outline(items)) or kinds.outline(whole) == repeated.get(id(value))
-            # A generator without a seed starts elsewhere in each replay.
-            is_as_found |= kind is cursors.RANDOM and not is_shared
+            # A generator without a seed starts elsewhere in each replay, and `make_msgid` puts the process's id into a mail.
+            is_as_found |= kind in (cursors.RANDOM, documents.MAIL) and not is_shared
             if kind.write is None or not is_as_found or (change.holder and change.items is None):
                 raise LookupError
             if change.items is None:

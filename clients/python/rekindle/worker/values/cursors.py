@@ -1,5 +1,5 @@
 """Reads and restores the state of the standard library's iterators, random generators, hashes, queues and events, so that `mutations`
-sees a step advance them.
+sees a step advance them. It treats those of `documents` alike.
 
 A replay moves such an object to the same position. A hash has no such operation, nor has a generator that is not exhausted, so a
 change to one is a loss. That of a generator counts only once the role uses it again.
@@ -24,7 +24,7 @@ from types import GeneratorType
 from typing import Any
 
 from ...codecs.state import SCALARS
-from . import kinds
+from . import documents, kinds
 from .kinds import Kind, Position
 
 _ITERATOR_MODULES = ("builtins", "collections", "_collections", "itertools", "_csv")
@@ -56,7 +56,7 @@ def _of_class(cls: type) -> Kind | None:
     if cls is random.Random:
         return RANDOM
     if not issubclass(cls, Iterator) or cls.__module__ not in _ITERATOR_MODULES:
-        return None
+        return documents.kind_of(cls)
     if cls in (map, filter, zip):
         return Kind(_sources)
     if _is_sized(cls):

@@ -1,19 +1,27 @@
 """A change that a replay could not repeat pauses the first run. Any other is repeated."""
 
+import argparse
+import array
 import asyncio
 import collections
+import configparser
+import csv
 import hashlib
 import io
 import itertools
 import json
 import queue
 import random
+import secrets
 import threading
 from collections.abc import Awaitable, Callable, Iterator
+from email.message import EmailMessage
 from typing import Any
+from xml.etree import ElementTree
 
 import httpx
 import pytest
+import requests
 
 import rekindle
 from rekindle import Context, testing
@@ -278,6 +286,85 @@ def test_a_replay_moves_an_iterator_a_queue_or_an_event(make: Any, change: Any, 
         return await ctx.step("report", lambda seen: seen, read(value))
 
     assert json.loads(json.dumps(run(body))) == expected
+
+
+def put(mapping: Any) -> None:
+    mapping["to"] = "Zoë <zoe@shop.test>"
+
+
+def draft() -> EmailMessage:
+    mail = EmailMessage()
+    mail["Subject"] = "Grüße"
+    mail.set_content("Dear Zoë")
+    return mail
+
+
+def with_attachment() -> EmailMessage:
+    (mail := draft()).add_attachment("invoice")
+    return mail
+
+
+@pytest.mark.parametrize(
+    ("make", "change", "read"),
+    [
+        *((make, put, lambda it: dict(it)) for make in (collections.UserDict, collections.ChainMap, requests.structures.CaseInsensitiveDict)),
+        (lambda: httpx.Headers(encoding="utf-8"), put, lambda it: dict(it)),
+        (collections.UserList, lambda it: it.append(1), list),
+        (lambda: array.array("i", [7]), lambda it: it.append(1), list),
+        (argparse.Namespace, lambda it: setattr(it, "total", 1), repr),
+        (lambda: ElementTree.XML("<a><b/></a>"), lambda it: it[0].set("paid", "yes"), ElementTree.tostring),
+        (lambda: ElementTree.XML("<a><b/><c/></a>"), lambda it: it.remove(it[0]), ElementTree.tostring),
+        (lambda: ElementTree.ElementTree(ElementTree.XML("<a><b/></a>")), ElementTree.indent, lambda it: it.getroot().text),
+        (draft, put, bytes),
+        (draft, lambda it: it.set_content("Dear Bob"), bytes),
+        # Sending it chooses its boundary.
+        (with_attachment, lambda it: len(bytes(it)), lambda it: it.get_boundary()),
+    ],
+)
+def test_a_replay_repeats_a_change_to_the_data_of_a_library(make: Any, change: Any, read: Any) -> None:
+    async def body(ctx: Context) -> bool:
+        value = make()
+        await ctx.step("change", change, value)
+        changed = await ctx.step("report", lambda seen: seen, read(value))
+        await ctx.sleep("1h")
+        return bool(read(value) == changed != read(make()))
+
+    assert run(body)
+
+
+def test_a_step_may_send_a_mail_whose_id_differs_in_the_replay() -> None:
+    async def body(ctx: Context) -> bool:
+        mail = with_attachment()
+        mail["Message-ID"] = f"<{secrets.token_hex()}@shop.test>"
+        sent = await ctx.step("send", EmailMessage.as_string, mail)
+        await ctx.sleep("1h")
+        return bool(mail.as_string() == sent)
+
+    assert run(body)
+
+
+def test_a_replay_repeats_the_rows_of_a_csv_writer() -> None:
+    async def body(ctx: Context) -> str:
+        buffer = io.StringIO()
+        await ctx.step("list", lambda rows: rows.writerow([1]), csv.writer(buffer))
+        await ctx.step("dict", lambda rows: rows.writerow({"id": 2}), csv.DictWriter(buffer, ["id"]))
+        await ctx.sleep("1h")
+        return buffer.getvalue()
+
+    assert run(body) == "1\r\n2\r\n"
+
+
+@pytest.mark.parametrize(
+    ("make", "change"),
+    [
+        (lambda: ElementTree.Element("invoice"), lambda it: ElementTree.SubElement(it, "line").tag),
+        (draft, lambda it: it.add_attachment("invoice")),
+        (configparser.ConfigParser, lambda it: it.add_section("shop")),
+    ],
+)
+def test_a_new_part_of_a_document_pauses_the_first_run(make: Any, change: Any) -> None:
+    with pytest.raises(testing.Nondeterminism, match="cannot be encoded"):
+        run(lambda ctx: ctx.step("change", change, make()))
 
 
 class Sampler:
