@@ -220,8 +220,11 @@ fn roll_back(
         }
         let (events, open) = cut_role(&mut slots[cut.role.index()], env, stores, cut, &rollback);
         let never_ran = open.iter().filter(|(attempt, may_have_run)| attempt.number == 1 && !may_have_run);
-        let is_doubted = |key: &str| stores.calls.call(cut.role, key).and_then(Call::doubted_attempt).is_some();
-        let never_ran = never_ran.filter(|(attempt, _)| !is_doubted(attempt.step()));
+        // A call that retries a failure from before an earlier rollback is the only record of their idempotency key.
+        let is_retry = |call: &Call| call.is_idempotent() && call.execution != stores.calls.execution(cut.role);
+        let has_history = |call: &Call| call.doubted_attempt().is_some() || is_retry(call);
+        let never_ran =
+            never_ran.filter(|(attempt, _)| !stores.calls.call(cut.role, attempt.step()).is_some_and(has_history));
         let id = |key: &str| stores.calls.call(cut.role, key).map_or_else(|| key.to_owned(), |call| call.id(key));
         unstarted.extend(never_ran.map(|(attempt, _)| Change::Forget { role: cut.role, key: id(attempt.step()) }));
         removed.insert(cut.role, (events, open.into_iter().map(|(attempt, _)| attempt).collect()));

@@ -130,3 +130,10 @@ def test_a_new_agent_that_rolls_a_role_back_delivers_each_signal_once(cluster, t
     handle.send("tick", 2)
     (tmp_path / "gate").touch()
     assert handle.result(TIMEOUT) == [1, 2]
+
+
+def test_a_failed_step_keeps_its_key_if_a_second_rollback_comes_before_its_retry_has_run(cluster, tmp_path):
+    handle = cluster.admin.start("promises.crash_twice", str(tmp_path))
+    handle.result(TIMEOUT, or_paused=True)
+    first, *later = (tmp_path / "effects").read_text().split()
+    assert set(later) == {first}

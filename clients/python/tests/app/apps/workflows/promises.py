@@ -1,5 +1,9 @@
 """Workflows whose termination, replies, upgrades and dead letters a test observes from outside."""
 
+import contextlib
+import os
+import signal
+import threading
 import time
 import uuid
 from pathlib import Path
@@ -44,6 +48,28 @@ async def collect(ctx, directory: str):
     ticks = [await ctx.signal("tick")]
     await ctx.step("work", work, directory, ctx.incarnation, idempotent=True)
     return [*ticks, await ctx.signal("tick")]
+
+
+@rekindle.step(idempotent=True)
+def refuse_once(directory):
+    is_first = not Path(directory, "effects").exists()
+    note(directory, rekindle.idempotency_key())
+    if is_first:
+        raise ValueError("refused")
+
+
+@app.workflow(deterministic=False)
+async def crash_twice(ctx, directory: str):
+    if ctx.incarnation == 2:
+        # Usually the step's request has reached the agent by then, and is not durable yet.
+        (killer := threading.Timer(0.002, os.kill, (os.getpid(), signal.SIGKILL))).start()
+    with contextlib.suppress(ValueError):
+        await refuse_once(directory)
+    await ctx.publish("asked")
+    if ctx.incarnation == 1:
+        raise RuntimeError("crash")
+    if ctx.incarnation == 2:
+        killer.join()
 
 
 @app.workflow
