@@ -9,6 +9,7 @@ and creates the file `caught`.
 * `reset`: raises an error whose cause is a lost connection.
 * `hang`: waits for the file `finish`, or until it is cancelled.
 * `late`: ignores its timeout, and succeeds once `caught` exists.
+* `slow`: likewise, but later, and it records `arrive` then.
 * `object`: returns a value that cannot be stored.
 * `lost`: makes the lookup find nothing.
 """
@@ -43,10 +44,13 @@ async def act(job: Job, word: str) -> object:
         raise rekindle.TerminalError("refused")
     if ending == "hang":
         await job.wait_for("finish")
-    if ending == "late":
+    if ending in ("late", "slow"):
         with contextlib.suppress(asyncio.CancelledError):
             await job.wait_for("caught")
         await job.wait_for("caught")
+    if ending == "slow":
+        await asyncio.sleep(0.3)
+        run_number(job, "arrive")
     return threading.Lock() if ending == "object" else (job, name)
 
 
@@ -72,6 +76,7 @@ OPTIONS: dict[str, dict[str, Any]] = {
     "lock": {"idempotent": True, "compensate": revoke},
     "hold": {"idempotent": True, "compensate": revoke, "timeout": 2},
     "order": {"unknown": search, "compensate": revoke, "timeout": 2},
+    "ask": {"unknown": search, "timeout": 2},
     "insist": {"idempotent": True, "compensate": revoke, "timeout": 2, "retry": SOON},
     "linger": {"idempotent": True, "compensate": revoke, "retry": NEVER},
     "notify": {"retry": NEVER},

@@ -30,7 +30,11 @@ async function act(input: unknown, word: string): Promise<Receipt> {
     if (stepCancelled()) throw new Error("stopped");
     await setTimeout(10);
   }
-  while (ending === "late" && !job.exists("caught")) await setTimeout(10);
+  while ((ending === "late" || ending === "slow") && !job.exists("caught")) await setTimeout(10);
+  if (ending === "slow") {
+    await setTimeout(300);
+    runNumber(job, "arrive");
+  }
   return [ending === "object" ? act : input, name];
 }
 
@@ -53,6 +57,7 @@ const STEPS = {
   lock: step("lock", act, { idempotent: true, compensate: revoke }),
   hold: step("hold", act, { idempotent: true, compensate: revoke, timeout: 2000 }),
   order: step("order", act, { lookup: search, compensate: revoke, timeout: 2000 }),
+  ask: step("ask", act, { lookup: search, timeout: 2000 }),
   insist: step("insist", act, { idempotent: true, compensate: revoke, timeout: 2000, retry: SOON }),
   linger: step("linger", act, { idempotent: true, compensate: revoke, retry: NEVER }),
   notify: step("notify", act, { retry: NEVER }),

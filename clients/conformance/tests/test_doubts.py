@@ -33,6 +33,7 @@ ENDS = {
     "post:hang post:hang": ("post post", ""),
     "plain:reset plain:reset": ("plain plain", ""),
     "order:reset order:reset fail": ("order find undo-order", ""),
+    "ask:slow ask:slow": ("ask arrive find", ""),
     "debit:reset,reset save debit:reset,reset save debit:reset,reset": ("debit debit debit", ""),
 }
 ROLLBACKS = {

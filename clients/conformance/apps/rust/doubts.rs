@@ -36,7 +36,7 @@ async fn act((job, word): (Job, String)) -> Result<Receipt> {
         Some("reset") => return Err(io::Error::other(io::Error::from(io::ErrorKind::ConnectionReset)).into()),
         Some("refuse") => return Err(Error::terminal("refused").into()),
         Some("hang") => job.clone().wait_for("finish").await?,
-        Some("late") => tokio::task::block_in_place(|| {
+        Some("late" | "slow") => tokio::task::block_in_place(|| {
             while !job.directory.join("caught").exists() {
                 std::thread::sleep(Duration::from_millis(10));
             }
@@ -44,6 +44,9 @@ async fn act((job, word): (Job, String)) -> Result<Receipt> {
             std::thread::sleep(Duration::from_millis(300));
         }),
         _ => {}
+    }
+    if ending == Some("slow") {
+        run_number(&job, "arrive")?;
     }
     Ok((job, name.to_owned(), (ending == Some("object")).then_some(((0, 0), 0)).into_iter().collect()))
 }
@@ -73,6 +76,7 @@ fn step(ctx: &Context, job: &Job, word: &str) -> Step<Receipt> {
         "lock" => step.idempotent().compensate(revoke),
         "hold" => step.idempotent().compensate(revoke).timeout(TIMEOUT),
         "order" => step.lookup(search).compensate(revoke).timeout(TIMEOUT),
+        "ask" => step.lookup(search).timeout(TIMEOUT),
         "insist" => step.idempotent().compensate(revoke).timeout(TIMEOUT).retry(soon),
         "linger" => step.idempotent().compensate(revoke).retry(never),
         "plain" => step,

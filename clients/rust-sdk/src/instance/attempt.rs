@@ -59,8 +59,7 @@ pub(crate) struct Attempt {
     pub(crate) idempotency_key: String,
     pub(crate) has_read_key: Arc<AtomicBool>,
     pub(crate) pulse: Heartbeat,
-    /// Shared by the attempts of an instance, so that it warns once.
-    /// Likewise, for the warning that a retry has waited beyond the grace period.
+    /// Shared by the attempts of an instance, so that it warns once that a retry has waited beyond the grace period.
     pub(crate) has_overdue_retry: Arc<AtomicBool>,
     pub(crate) beginning: Beginning,
     /// Ends the content type of a successful outcome.
@@ -387,7 +386,9 @@ impl Attempt {
         }
         // The task outlives the instance, because the effect does too.
         let late = tokio::spawn(Arc::clone(self).undo_late_success(task, self.running.upgrade()));
-        if let Some(hold) = options.undo.as_ref().and_then(|_| Arc::clone(&self.stragglers).try_read_owned().ok()) {
+        // The lookup of an equal call waits for it too.
+        let is_awaited = options.undo.is_some() || options.unknown.is_some();
+        if is_awaited && let Ok(hold) = Arc::clone(&self.stragglers).try_read_owned() {
             tokio::spawn(async move { drop((timeout(overrun, late).await, hold)) });
         }
         Err(Miss::Timeout { may_retry: may_overlap })

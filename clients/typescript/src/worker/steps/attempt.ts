@@ -305,10 +305,12 @@ export class RunningAttempt implements Running {
     const error = (this.#timeout = silence ?? this.#timeoutError());
     const mayOverlap = (plan.idempotent === true && plan.compensate === undefined) || this.#isLookingUp;
     const overrunMs = mayOverlap ? instance.app.cancelGraceMs : Math.max(OVERRUN_MS, 10 * (plan.timeoutMs ?? 0));
+    // A late success is compensated, or found by the lookup of an equal call.
+    const isAwaited = plan.compensate !== undefined || (plan.unknown !== undefined && !this.#isLookingUp);
     const giveUp = (): void => {
       const consequence = mayOverlap ? "" : "; it is not retried, because its effect could happen twice";
       this.#warn(`timed out and still runs${consequence}; pass its \`signal\` to what it waits for`);
-      if (plan.compensate !== undefined) this.#release = instance.activity.hold(overrunMs);
+      if (isAwaited) this.#release = instance.activity.hold(overrunMs);
       if (plan.limit !== undefined) instance.activity.reportStragglers(this);
       this.#finish(() => this.#threw(error, mayOverlap));
     };
@@ -323,7 +325,7 @@ export class RunningAttempt implements Running {
     if (isRetried || (plan.settles !== undefined && !this.#isLookingUp)) {
       this.#timers.push(after(overrunMs, giveUp));
     } else {
-      if (plan.compensate !== undefined) this.#release = instance.activity.hold(overrunMs);
+      if (isAwaited) this.#release = instance.activity.hold(overrunMs);
       if (plan.limit !== undefined) instance.activity.reportStragglers(this);
       this.#finish(() => this.#threw(error));
     }
