@@ -472,6 +472,9 @@ pub struct CallInfo {
     /// The digests that the signature would have for each small integer that the step captures, if that were one less or one more.
     #[serde(skip_serializing_if = "is_default")]
     pub adjacent: Vec<u64>,
+    /// The key of a failed step that was given the same objects, which may have changed since.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reuses: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub signature: Option<Box<Signature>>,
     /// The line of the app that calls the step, for the error if a replay differs.

@@ -150,6 +150,14 @@ impl CallLog {
             call.offer = Some(KeyOffer { state: OfferState::Held, ..offer });
             return true;
         }
+        // The step or its role may have changed an argument since, for example to count the attempts.
+        if let Some(key) = step.call.as_ref().and_then(|info| info.reuses.as_ref())
+            && let Some((_, offer)) = effects.offered(key)
+            && matches!(offer.guard, Guard::Key | Guard::Lookup)
+            && unverified.iter().all(|(its, _)| its != key)
+        {
+            unverified.push((key.clone(), offer));
+        }
         let Some((earlier, _)) = unverified.first().filter(|_| env.stop.is_none()) else { return true };
         self.pause = Some(describe_dispute(request, earlier, env));
         for (key, offer) in unverified {

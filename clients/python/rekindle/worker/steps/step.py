@@ -27,6 +27,7 @@ from . import generators, hedging, holds, intents, readings, signatures, variabl
 from .ahead import Early, Forecast
 from .attempt import Attempt, Attempts
 from .call import Call
+from .failed_calls import FailedCall
 
 if TYPE_CHECKING:
     from ..replay.run import RoleRun
@@ -51,6 +52,8 @@ class StepTable:
         """By the generator's id."""
         self.has_new_outcome = False
         self.opaque_calls: dict[str, signatures.OpaqueCall] = {}
+        self.failed_calls: dict[str, FailedCall] = {}
+        """By the step's name."""
         self.session_deadline: float | None = None
         """As the start or the latest attempt has shown it."""
         self.forecast: Forecast | None = None
@@ -366,6 +369,8 @@ class Step:
             fields += f',"identity":"{identity}"'
         if self._signed and (adjacent := signatures.adjacent_digests(call)):
             fields += f',"adjacent":{adjacent}'
+        if (failed := self._table.failed_calls.get(call.name)) and failed.has_objects_of(call):
+            fields += f',"reuses":{quote(failed.key)}'
         is_exposed = "exposed" in run.start
         # A role that no failure rolls back pays for the digest only while it has a callback to hand out.
         if not (is_exposed or (run.checkpoint.holds and run.tokens)):
@@ -493,6 +498,8 @@ class Step:
         return round(delay * 1000)
 
     def _raise(self, error: Exception) -> None:
+        if self._signed and not self.call.readonly:
+            self._table.failed_calls[self.call.name] = FailedCall.of(self.call)
         if not self.call.answer.done():
             self.call.answer.set_exception(error)
             if self.call.run.link.is_stopped:

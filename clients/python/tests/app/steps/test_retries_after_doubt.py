@@ -135,3 +135,39 @@ def test_a_closure_that_may_capture_the_number_of_its_retry_pauses(app, cluster,
         handle = client.start(pay)
         info = until(lambda: (info := handle.status()).status in ("paused", "completed") and info)
         assert (info.status, len(KEYS)) == (status, 1 if status == "paused" else 2)
+
+
+@rekindle.step(idempotent=True)
+def charge_and_count(order):
+    order["tries"] += 1
+    return charge.__wrapped__()
+
+
+@pytest.mark.parametrize(
+    ("way", "status"),
+    [("step counts", "paused"), ("role counts", "paused"), ("next order", "completed"), ("next captured order", "completed")],
+)
+def test_a_call_with_the_changed_objects_of_a_step_in_doubt_pauses(app, cluster, way, status):
+    @app.workflow
+    async def pay(ctx):
+        order = {"id": "a", "tries": 0}
+        for _ in range(2):
+            with contextlib.suppress(ConnectionError):
+                if way == "next captured order":
+                    return await ctx.step("charge", lambda: charge.__wrapped__(order), idempotent=True)  # noqa: B023
+                return await (charge_and_count if way == "step counts" else charge)(order)
+            if way == "role counts":
+                order["tries"] += 1
+            elif way != "step counts":
+                order = {"id": "b", "tries": 0}
+            # Long enough for an eviction, so that a replay has to find the objects again.
+            await ctx.sleep(1.5)
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        handle = client.start(pay)
+        info = until(lambda: (info := handle.status()).status in ("paused", "completed") and info)
+        assert (info.status, len(KEYS)) == (status, 1 if status == "paused" else 2)
+        if status == "paused":
+            handle.resume()
+            until(lambda: handle.status().finished)
+            assert len(set(KEYS)) == 2
