@@ -190,6 +190,14 @@ def test_tasks_may_swap_a_uuid_only_if_one_waits_for_more_than_steps(waits, brok
     assert rules(tasks, [lost, first, second], values, "patient", orphans=[report]) == broken
 
 
+@pytest.mark.parametrize(("again", "broken"), [("x", []), ("z", ["needless report"])])
+def test_a_task_may_report_a_compensated_step_only_if_it_used_its_uuid_again(again, broken):
+    tasks = [Action("gather", 3, branches=[[call(drawn=True, reversible=True)], [Action("race", 4, durations=[1]), call(2, drawn=True)]])]
+    undone, lasting, repeated = "1|1||urn:uuid:x|buy|x", "2|1||urn:uuid:y|buy|y", f"1|1||urn:uuid:{again}|buy|{again}"
+    report = Report("main", "step", '("1|1||urn:uuid:x")', "compensated")
+    assert rules(tasks, [undone, lasting, ("undo", undone), repeated], [[[repeated], [0, lasting]]], "patient", orphans=[report]) == broken
+
+
 @pytest.mark.parametrize(("past", "broken"), [([], ["needless report"]), ([("trouble", None, 1), ("effect", A)], [])])
 def test_a_fork_may_list_only_a_step_that_failed_in_its_original(past, broken):
     steps, original = [call(trouble="hang", troubles=1)], Evidence("o", events(past))

@@ -109,8 +109,11 @@ def _has_lost_its_draw(case: Case, report: Report) -> bool:
     tasks = (it for action in case.plan.actions() if action.kind == "gather" for task in action.branches for it in walk(task))
     if all(it.kind in ("step", "read", "raise") and not it.trouble for it in tasks):
         return False
-    own = (it for it in case.own if it.url.startswith("urn:uuid:") and it.url in report.arguments and case.names(report, it))
-    return bool(case.evidence.rollbacks) and any(other.url == it.url and other.id != it.id for it in own for other in case.own)
+    own = [it for it in case.own if it.url.startswith("urn:uuid:") and it.url in report.arguments and case.names(report, it)]
+    # A step that keeps its place before another task's lasting effect gets its UUID again, although it was compensated.
+    is_spent = report.fate == "compensated" and any(it in case.undos and case.undos[it][0] < case.own[it][-1] for it in own)
+    is_swapped = any(other.url == it.url and other.id != it.id for it in own for other in case.own)
+    return bool(case.evidence.rollbacks) and (is_spent or is_swapped)
 
 
 def _is_inherited(case: Case, report: Report) -> bool:
