@@ -6,9 +6,9 @@ import { EventEmitter } from "node:events";
 import { encode } from "../src/codecs/plain.js";
 import { operandsOf } from "../src/source/text.js";
 import { connectionState } from "../src/connections.js";
-import { type RoleFunction, step } from "../src/index.js";
+import { type RoleFunction, TerminalError, step } from "../src/index.js";
 import type { Signature } from "../src/worker/transport/frames.js";
-import { Agent, type Frame, type StartFields, appOf, memosOf, only, resultOf } from "./agent.js";
+import { Agent, type Frame, type StartFields, appOf, memosOf, only, resultOf, types } from "./agent.js";
 import { test } from "./limit.js";
 import { pay } from "./prices.js";
 
@@ -273,4 +273,55 @@ test("a signal with an unknown field beside a default stops only a role whose co
   };
   assert.deepEqual(resultOf(await woken(1)), { rebate: 0 });
   assert.match(only(await woken(2), "failed").error, /ignores `discount` and gives `rebate` its default/);
+});
+
+/** Runs two steps and fails the session. Returns the frames that precede the first compensation. */
+async function compensating(role: RoleFunction, start: StartFields = MATCHING): Promise<Frame[]> {
+  const agent = new Agent(appOf((ctx, input) => Promise.resolve(role(ctx, input)).then(() => Promise.reject(new TerminalError("sold out")))));
+  await agent.start(start);
+  await agent.step(1);
+  await agent.step(2);
+  return (await agent.send({ type: "cancel" })).filter(({ type }) => type !== "cancelled");
+}
+
+test("a compensation does not run with a variable that has moved on to another call", async () => {
+  const roles: Record<string, RoleFunction> = {
+    amount: async (ctx) => {
+      let amount = 100;
+      await ctx.step("deposit", () => amount, { compensate: () => amount });
+      amount = 30;
+      await ctx.step("fee", () => amount, { compensate: () => amount });
+    },
+    booking: async (ctx) => {
+      let booking: string | undefined;
+      for (const hotel of ["a", "b"]) booking = await ctx.step("book", () => hotel, { compensate: () => booking });
+    },
+  };
+  for (const [name, role] of Object.entries(roles)) {
+    const frames = await compensating(role);
+    assert.deepEqual(types(frames), ["failed"]);
+    assert.ok(only(frames, "failed").error.includes(`variable \`${name}\``));
+    assert.deepEqual(types(await compensating(role, { ledger: { matching: { memos: memosOf(frames) } } })), ["step"]);
+  }
+});
+
+test("a compensation may read its own result, a later progress and an extended record", async () => {
+  const roles: RoleFunction[] = [
+    async (ctx) => {
+      for (const hotel of ["a", "b"]) {
+        const booking: string = await ctx.step("book", () => hotel, { compensate: () => booking });
+      }
+    },
+    async (ctx) => {
+      let shipped = 0;
+      for (const total of [100, 200]) await ctx.step("charge", () => total, { compensate: () => total - shipped });
+      shipped += 60;
+    },
+    async (ctx) => {
+      let order: { id: number; parcel?: string } = { id: 1 };
+      await ctx.step("charge", () => order.id, { compensate: () => order.id });
+      order = { ...order, parcel: await ctx.step("ship", () => "parcel") };
+    },
+  ];
+  for (const role of roles) assert.deepEqual(types(await compensating(role)), ["step"]);
 });

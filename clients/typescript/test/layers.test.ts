@@ -94,7 +94,7 @@ test("only these files use stack traces, source text, the inspector or patches",
     [/\bcallSite\(/, "source/sites worker/matching/landmarks"],
     [
       /Function\.prototype\.toString|\b(textOf|shapeOf|parametersOf|sourceFile)\(|String\((run|fn)\)/,
-      "app source/files source/sites source/text testing/mocks worker/steps/captures worker/steps/released worker/steps/signing",
+      "app source/files source/sites source/text testing/mocks worker/steps/captures worker/steps/compensations worker/steps/released worker/steps/signing",
     ],
     [/"node:inspector"/, "serving/blockage serving/service worker/steps/attempt worker/steps/inspector worker/steps/watchdog"],
     [

@@ -299,6 +299,7 @@ export class Instance implements Caller {
       if (!this.compensations.isEmpty) await this.#until(() => this.#isCancelled);
     }
     if (this.#isCancelled) {
+      this.compensations.checkVariables(this.memos);
       for (const plan of this.compensations.plans()) await this.step(plan);
       this.activity.reportStragglers();
       this.link.write({ type: "done", compensations: false });

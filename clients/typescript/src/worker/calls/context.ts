@@ -291,6 +291,7 @@ export class RoleContext extends RoleSignals implements Context {
         name,
         run: fn,
         captures,
+        undoCaptures: compensate && !boundCall(fn) ? new Captures(name, compensate, role, instance.signatures.resources) : undefined,
         effect: {
           kind: "step",
           step: String(key),

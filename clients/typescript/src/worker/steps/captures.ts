@@ -73,6 +73,16 @@ export class Captures {
     this.#variables = this.#read();
   }
 
+  /** The variables as they were at the request. */
+  get variables(): ReadonlyMap<string, unknown> {
+    return this.#variables;
+  }
+
+  /** The variables as they are now. */
+  present(): ReadonlyMap<string, unknown> {
+    return this.#variables.size === 0 ? this.#variables : this.#read();
+  }
+
   /** The variables of a closure that hold small, plain data. */
   comparable(): [name: string, value: unknown][] {
     return [...this.#variables].filter(([, value]) => {

@@ -1,8 +1,13 @@
 /** Undoes the steps of a cancelled or failed session, and saves pending compensations in checkpoints. */
 
+import { isDeepStrictEqual } from "node:util";
+
+import { isRecord } from "../../codecs/digests.js";
 import type { Payload } from "../../codecs/envelope.js";
 import type { Compensate } from "../../context.js";
 import { AppError, PayloadError } from "../../errors.js";
+import { textOf } from "../../source/text.js";
+import type { Memos } from "../matching/memos.js";
 import type { Adopted } from "../transport/frames.js";
 import { argumentsOf, decodeResult } from "./arguments.js";
 import { findDeclaration } from "./declarations.js";
@@ -47,6 +52,8 @@ export function splitUndo(contentType: string): [string, string] {
 /** The compensations of one instance's steps. */
 export class Compensations {
   #registered: Compensation[] = [];
+  /** The successful steps whose compensations capture variables of the role. */
+  readonly #closures: StepPlan[] = [];
 
   /** @param named The functions of `app.compensation`. */
   constructor(private readonly named: ReadonlyMap<string, Compensate<never>>) {}
@@ -57,6 +64,29 @@ export class Compensations {
 
   add(compensation: Compensation): void {
     this.#registered.push(compensation);
+  }
+
+  watch(plan: StepPlan): void {
+    if (plan.undoCaptures?.variables.size) this.#closures.push(plan);
+  }
+
+  /**
+   * Stops the role if a variable of a compensation has moved on to another call: it has a new value, and either the step has used the
+   * old one, or it differed between the passes of a loop. Any other variable is meant to be read late, as in `refund(total - shipped)`.
+   */
+  checkVariables(memos: Memos): void {
+    const previous = new Map<string, [then: unknown, now: unknown]>();
+    for (const { name, captures, compensate, undoCaptures } of this.#closures) {
+      for (const [variable, now] of undoCaptures?.present() ?? []) {
+        const [place, then] = [`${variable} ${textOf(compensate as object)}`, undoCaptures?.variables.get(variable)];
+        const pass = previous.get(place);
+        previous.set(place, [then, now]);
+        const isReused = pass !== undefined && Object.is(pass[1], now) && !retains(then, pass[0]);
+        if (!isReused && (!captures?.variables.has(variable) || retains(now, then))) continue;
+        const problem = `the compensation of step \`${name}\` captures the variable \`${variable}\`, which has had another value since`;
+        memos.dispute(`rebound/${variable}`, `${problem}; let it use the step's result, or a \`const\` copy of the value that it needs`);
+      }
+    }
   }
 
   /** The steps that run the compensations, newest first. */
@@ -109,4 +139,10 @@ export class Compensations {
 
 function compensationOf(step: string): Compensate<never> | undefined {
   return findDeclaration(step)?.options.compensate;
+}
+
+/** Whether a value equals an earlier one, or only has more fields. */
+function retains(value: unknown, earlier: unknown): boolean {
+  if (!isRecord(value) || !isRecord(earlier)) return isDeepStrictEqual(value, earlier);
+  return Object.entries(earlier).every(([key, item]) => isDeepStrictEqual(Reflect.get(value, key), item));
 }

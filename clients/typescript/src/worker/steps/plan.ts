@@ -12,6 +12,8 @@ export interface StepPlan {
   readonly run: StepFunction<unknown>;
   readonly effect: Effect;
   readonly captures?: Captures;
+  /** Those of `compensate`, if the step is a closure. */
+  readonly undoCaptures?: Captures;
   readonly retry?: RetryPolicy;
   readonly timeoutMs?: number;
   readonly heartbeatTimeoutMs?: number;

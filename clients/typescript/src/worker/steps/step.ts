@@ -229,6 +229,7 @@ export class Step {
     const [contentType = "", changed] = splitUndo(marked)[0].split(CHANGED);
     // The copy releases the buffer that the frame was read into.
     if (undo) instance.compensations.add({ key, name, order, result: withArguments({ contentType, body: Buffer.from(body) }, plan.recorded), undo });
+    instance.compensations.watch(plan);
     if (changed !== undefined) this.#repeat(changed);
     this.#retireGenerators();
     if (this.#running?.knowsStop ?? instance.memos.get(`partial/${key}`) !== undefined) {
