@@ -325,3 +325,26 @@ test("a compensation may read its own result, a later progress and an extended r
   ];
   for (const role of roles) assert.deepEqual(types(await compensating(role)), ["step"]);
 });
+
+test("a change stops the role also in a failed step, and if it stores an error, a null or a URL", async () => {
+  const roles: Record<string, RoleFunction> = {
+    account: (ctx) => {
+      const account = { left: 100 };
+      return ctx.step("debit", () => Promise.reject(new RangeError(String((account.left -= 60))))).catch(() => account.left);
+    },
+    problem: async (ctx) => {
+      let problem: Error | undefined;
+      await ctx.step("check", () => void (problem = new Error("invalid")));
+      return problem?.message;
+    },
+    rows: (ctx) => {
+      const rows: unknown[] = [];
+      return ctx.step("find", () => rows.push(null));
+    },
+    page: (ctx) => {
+      const page = new URL("http://localhost/?page=1");
+      return ctx.step("turn", () => page.searchParams.set("page", "2"));
+    },
+  };
+  for (const [name, role] of Object.entries(roles)) assert.ok(only(await afterStep(role), "failed").error.includes(`variable \`${name}\``));
+});

@@ -75,7 +75,7 @@ export class RunningAttempt implements Running {
   #observation: Observation | undefined;
   /** Lets the instance end, which waits for the compensation of a late success. */
   #release: (() => void) | undefined;
-  #findChange: ((hasFailed: boolean) => Change | undefined) | undefined;
+  #findChange: ((hasTimedOut: boolean) => Change | undefined) | undefined;
   /** Is set once the outcome is reported. */
   change: Change | undefined;
   #pulse: Pulse | undefined;
@@ -243,7 +243,7 @@ export class RunningAttempt implements Running {
     }
     const { turns } = instance.gate;
     const changed = plan.captures?.watch(() => scope.getStore()?.attempt);
-    this.#findChange = (hasFailed) => changed?.(instance.gate.turns !== turns, hasFailed);
+    this.#findChange = (hasTimedOut) => changed?.(instance.gate.turns !== turns, hasTimedOut);
     return await this.#call(plan.run, plan.effect);
   }
 
@@ -477,7 +477,7 @@ export class RunningAttempt implements Running {
   #complete(failure: Miss | undefined, { contentType, body }: Payload, error: string | undefined, value?: unknown): void {
     const outcome = failure ? releasedOutcome(failure, this.plan) : "ok";
     this.#span?.end(outcome, error);
-    this.change = outcome === "ok" || contentType !== "" ? this.#findChange?.(outcome !== "ok") : undefined;
+    this.change = outcome === "ok" || contentType !== "" ? this.#findChange?.(outcome !== "ok" && this.#timeout !== undefined) : undefined;
     const payload = { contentType: contentType + (this.change ? CHANGED + this.change.mark : ""), body };
     if (outcome === "ok") payload.contentType += this.#describeUndo();
     const shown = value === undefined ? undefined : payload.contentType === JSON_TYPE ? maskedJson(body) : preview([value]);

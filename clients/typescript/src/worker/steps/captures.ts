@@ -125,8 +125,8 @@ export class Captures {
     return partsOf(value, (part) => this.resources.has(part) || objects.has(part), WATCHED_PARTS, iterators);
   }
 
-  /** Returns a function that finds a change since. If the role has run meanwhile, only the step's own targets count. After a failure, only iterators do. */
-  watch(currentAttempt: () => object | undefined): ((hasRoleRun: boolean, hasFailed: boolean) => Change | undefined) | undefined {
+  /** Returns a function that finds a change since. If the role has run meanwhile, only the step's own targets count. After a timeout, only iterators do. */
+  watch(currentAttempt: () => object | undefined): ((hasRoleRun: boolean, hasTimedOut: boolean) => Change | undefined) | undefined {
     if (this.#variables.size === 0) return undefined;
     const targets = targetsOf(this.#code);
     const mayAssign = boundCall(this.fn) === undefined && (DESTRUCTURING.test(this.#code) || [...this.#variables.keys()].some((it) => targets.has(it)));
@@ -140,9 +140,9 @@ export class Captures {
     });
     const watched = withSources(iterators);
     const advances = watched.map((iterator) => watchIterator(iterator, currentAttempt));
-    return (hasRoleRun, hasFailed) => {
+    return (hasRoleRun, hasTimedOut) => {
       const after = read();
-      for (const [name, parts] of hasFailed ? [] : before) {
+      for (const [name, parts] of hasTimedOut ? [] : before) {
         if (hasRoleRun && !targets.has(name) && !this.#callsMutator(after.get(name))) continue;
         const values = difference(name, parts, this.#contents(after.get(name)));
         if (values !== undefined) return { mark: name.slice(0, MAX_MARK_CHARACTERS), values };
@@ -252,6 +252,8 @@ function partsOf(root: unknown, isResource: (value: object) => boolean, limit: n
     const isPlain = Object.getPrototypeOf(value) === Object.prototype || Array.isArray(value);
     if (!isPlain && types.isDate(value)) return void parts.push(key, value.getTime());
     if (!isPlain && isIterator(value)) return void iterators?.push(value);
+    if (!isPlain && iterators && (value instanceof URL || value instanceof URLSearchParams)) return void parts.push(key, String(value));
+    if (!isPlain && iterators && types.isNativeError(value) && classTextOf(value) === undefined) return void parts.push(key, value.message);
     if (ArrayBuffer.isView(value)) {
       return void parts.push(key, createHash("sha1").update(new Uint8Array(value.buffer, value.byteOffset, value.byteLength)).digest("hex"));
     }
@@ -267,7 +269,9 @@ function partsOf(root: unknown, isResource: (value: object) => boolean, limit: n
     const entries = !isPlain && isCollection(value) ? (value as unknown[]).entries() : fieldsOf(value, !isPlain && iterators !== undefined);
     for (const [key, item] of entries) {
       if (parts.length >= limit) return parts;
-      add(key, item);
+      // An empty item still lengthens an array.
+      if (iterators && Array.isArray(value) && (item ?? null) === null) parts.push(key, item);
+      else add(key, item);
     }
   }
   return parts;
