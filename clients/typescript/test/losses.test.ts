@@ -2,12 +2,13 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { request } from "node:http";
 import { type AddressInfo, type Socket, createServer } from "node:net";
 
 import { App, type Context, TerminalError, idempotencyKey, step } from "../src/index.js";
 import { causeOf } from "../src/worker/steps/misses.js";
 import type { Matching } from "../src/worker/transport/frames.js";
-import { Agent, type Frame, only } from "./agent.js";
+import { Agent, type Frame, appOf, only } from "./agent.js";
 import { test } from "./limit.js";
 
 /** Returns the error of a request to a server that refuses, or that handles its first bytes in this way. */
@@ -36,6 +37,45 @@ test("a timeout or a lost connection may have acted, and a refusal has not", asy
   assert.equal(causeOf(coded({ code: 4, metadata: {} })), "unsure");
   assert.equal(causeOf(Object.assign(new TerminalError("failed"), { cause: coded({ code: "ECONNRESET" }) })), "unsure");
   assert.equal(causeOf(new TerminalError("declined")), "terminal");
+});
+
+type Send = (url: string, method: string) => Promise<unknown>;
+
+/** Classifies the attempt of a step that replaces the error of its request. Without `onData`, the server refuses. */
+async function causeAfter(send: Send, method: string, onData?: (socket: Socket, giveUp: () => void) => void): Promise<unknown> {
+  let giveUp = ignore;
+  const impatience = new Promise<void>((resolve) => (giveUp = resolve));
+  const sockets: Socket[] = [];
+  const server = createServer((socket) => sockets.push(socket.on("error", ignore).once("data", () => onData?.(socket, giveUp))));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`;
+  if (onData === undefined) await once(server.close(), "close");
+  const pay = async (): Promise<never> => {
+    await Promise.race([send(url, method).catch(ignore), impatience]);
+    throw new Error("the payment has failed");
+  };
+  const agent = new Agent(appOf((ctx) => ctx.step("pay", pay, { args: [] })));
+  await agent.start();
+  let frames = await agent.send({ type: "run", request: 1 });
+  while (!frames.some(({ type }) => type === "complete")) frames = await agent.send();
+  for (const socket of sockets) socket.destroy();
+  server.close();
+  return only(frames, "complete").failure?.cause;
+}
+
+test("an HTTP request without a response may have acted, whichever error the step throws", async () => {
+  const { fetch } = globalThis as unknown as { fetch: (url: string, options: object) => Promise<unknown> };
+  const senders: Send[] = [
+    (url, method) => fetch(url, { method }),
+    (url, method) => new Promise((resolve, reject) => request(url, { method }, resolve).on("error", reject).end()),
+  ];
+  for (const send of senders) {
+    assert.equal(await causeAfter(send, "POST", (socket) => socket.destroy()), "unsure");
+    assert.equal(await causeAfter(send, "POST", (_socket, giveUp) => giveUp()), "unsure");
+    assert.equal(await causeAfter(send, "POST", (socket) => socket.end("HTTP/1.1 402 Payment Required\r\ncontent-length: 0\r\n\r\n")), "raised");
+    assert.equal(await causeAfter(send, "POST"), "raised");
+    assert.equal(await causeAfter(send, "GET", (socket) => socket.destroy()), "raised");
+  }
 });
 
 function book(ctx: Context, name: string): Promise<string> {

@@ -26,6 +26,7 @@ import type { Change } from "./captures.js";
 import { CHANGED, type Compensations } from "./compensations.js";
 import { attempts } from "./declarations.js";
 import type { Effect, Environment } from "./environment.js";
+import { hasUnansweredRequest } from "./exchanges.js";
 import { reportLate } from "./late.js";
 import type { Losses } from "./losses.js";
 import { causeOf, releasedOutcome } from "./misses.js";
@@ -439,7 +440,7 @@ export class RunningAttempt implements Running {
 
   #threw(thrown: unknown, mayRetry = true): void {
     const { plan } = this;
-    const cause = this.#timeout ? "timed_out" : causeOf(thrown);
+    const cause = this.#timeout ? "timed_out" : causeOf(thrown, hasUnansweredRequest(this));
     if (plan.settles !== undefined) {
       this.#foundNothing = this.#isLookingUp && thrown instanceof NotExecuted;
       return this.#fail(this.#miss(cause), thrown);

@@ -5,9 +5,10 @@ import type { Miss, Outcome } from "../transport/frames.js";
 import type { StepPlan } from "./plan.js";
 import { isLostReply } from "./replies.js";
 
-export function causeOf(thrown: unknown): Miss["cause"] {
+/** @param isUnanswered The attempt has sent a request that has no response. A `TerminalError` says that the step knows its outcome anyway. */
+export function causeOf(thrown: unknown, isUnanswered = false): Miss["cause"] {
   if (thrown instanceof OutcomeUnknown || isLostReply(thrown)) return "unsure";
-  return thrown instanceof TerminalError ? "terminal" : "raised";
+  return thrown instanceof TerminalError ? "terminal" : isUnanswered ? "unsure" : "raised";
 }
 
 /** The `outcome` of a `complete` frame, for the agents of releases that ignore its `failure`. */
