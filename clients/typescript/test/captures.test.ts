@@ -326,11 +326,17 @@ test("a compensation may read its own result, a later progress and an extended r
   for (const role of roles) assert.deepEqual(types(await compensating(role)), ["step"]);
 });
 
-test("a change stops the role also in a failed step, and if it stores an error, a null or a URL", async () => {
+const each = step("each", (items: number[], { onItem }: { onItem: (item: number) => void }) => items.forEach(onItem));
+
+test("a change stops the role also in a failed step, in a callback, and if it stores an error, a null or a URL", async () => {
   const roles: Record<string, RoleFunction> = {
     account: (ctx) => {
       const account = { left: 100 };
       return ctx.step("debit", () => Promise.reject(new RangeError(String((account.left -= 60))))).catch(() => account.left);
+    },
+    total: async () => {
+      let total = 0;
+      await each([1, 2], { onItem: (item) => void (total += item) });
     },
     problem: async (ctx) => {
       let problem: Error | undefined;
@@ -347,4 +353,29 @@ test("a change stops the role also in a failed step, and if it stores an error, 
     },
   };
   for (const [name, role] of Object.entries(roles)) assert.ok(only(await afterStep(role), "failed").error.includes(`variable \`${name}\``));
+  const reading = await afterStep(async () => {
+    const factor = 2;
+    return each([1, 2], { onItem: (item) => item * factor }).then(() => factor);
+  });
+  assert.equal(resultOf(reading), 2);
+});
+
+test("a step that changes an object through an alias stops the role, although that has run meanwhile", async () => {
+  for (const price of [7, 0]) {
+    let finish = (): void => undefined;
+    const finished = new Promise<void>((resolve) => (finish = resolve));
+    const agent = new Agent(
+      appOf(async (ctx) => {
+        const order = { tax: 0, lines: [{ price: 0 }] };
+        const slow = ctx.step("slow", () => finished.then(() => order.lines.forEach((line) => Object.assign(line, { price }))));
+        order.tax = await ctx.step("quick", () => 5);
+        await slow;
+      }),
+    );
+    await agent.start(MATCHING);
+    await agent.send({ type: "run", request: 1 });
+    await agent.step(2);
+    finish();
+    assert.equal(only(await agent.send(), "complete").payload.contentType.includes(";changed=order"), price !== 0);
+  }
 });

@@ -6,6 +6,8 @@ import { lineOf } from "../../source/sites.js";
 
 /** Tracks what resumes the role's code, and whether that code may still call the agent. */
 export class Gate {
+  /** Are called whenever the role has blocked. */
+  readonly onTurnEnd = new Set<() => void>();
   #isClosed = false;
   #cancellation: CancelledError | undefined;
   /** Whether `cancel` found no pending call to reject, so that the next call must throw. */
@@ -79,7 +81,11 @@ export class Gate {
     this.#isInTurn = true;
     this.#isRaced = false;
     // Streams and other sources of the standard library continue in further ticks.
-    setImmediate(() => (this.#isInTurn &&= this.#turns !== turn));
+    setImmediate(() => {
+      if (this.#turns !== turn) return;
+      this.#isInTurn = false;
+      for (const listener of this.onTurnEnd) listener();
+    });
   }
 
   /**

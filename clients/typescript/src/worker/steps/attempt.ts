@@ -41,6 +41,8 @@ import { onBehalfOf } from "./watchdog.js";
 
 /** The least time that a function gets to end after its timeout, if a second run or an undo depends on its result. */
 const OVERRUN_MS = 30_000;
+/** Without a bound, the snapshots of a fan-out would take quadratic time. */
+const WATCHED_TURNS = 8;
 const IS_DEV = Boolean(process.env["REKINDLE_DEV_ROOT"]);
 
 /** The parts of an instance that its steps use. */
@@ -76,7 +78,7 @@ export class RunningAttempt implements Running {
   #observation: Observation | undefined;
   /** Lets the instance end, which waits for the compensation of a late success. */
   #release: (() => void) | undefined;
-  #findChange: ((hasTimedOut: boolean) => Change | undefined) | undefined;
+  #findChange: ((isRunning: boolean) => Change | undefined) | undefined;
   /** Is set once the outcome is reported. */
   change: Change | undefined;
   #pulse: Pulse | undefined;
@@ -244,8 +246,26 @@ export class RunningAttempt implements Running {
     }
     const { turns } = instance.gate;
     const changed = plan.captures?.watch(() => scope.getStore()?.attempt);
-    this.#findChange = (hasTimedOut) => changed?.(instance.gate.turns !== turns, hasTimedOut);
+    const changedAlone = changed && this.#watchBetweenTurns();
+    this.#findChange = (isRunning) => {
+      const hasRoleRun = instance.gate.turns !== turns;
+      return (hasRoleRun && !isRunning ? changedAlone?.() : undefined) ?? changed?.(hasRoleRun, isRunning);
+    };
     return await this.#call(plan.run, plan.effect);
+  }
+
+  /** Returns a function that finds a change since the role's latest turn, which cannot be the role's own. */
+  #watchBetweenTurns(): () => Change | undefined {
+    const { gate } = this.instance;
+    let latest: { turns: number; changed: (() => Change | undefined) | undefined } | undefined;
+    let left = WATCHED_TURNS;
+    const onBlocked = (): void => {
+      latest = { turns: gate.turns, changed: this.plan.captures?.snapshot() };
+      if (--left === 0) gate.onTurnEnd.delete(onBlocked);
+    };
+    gate.onTurnEnd.add(onBlocked);
+    this.#timers.push(() => gate.onTurnEnd.delete(onBlocked));
+    return () => (latest?.turns === gate.turns ? latest.changed?.() : undefined);
   }
 
   #call(run: StepFunction<unknown>, effect: Effect, argument = this.#argument(), environment = this.instance.environment): unknown {

@@ -120,16 +120,16 @@ export class Captures {
     return withSources(found);
   }
 
-  #contents(value: unknown, iterators: Cursor[] = []): unknown[] {
+  #contents(value: unknown, iterators: Cursor[] = [], limit = WATCHED_PARTS): unknown[] {
     const { objects } = surroundingsOf(this.role);
-    return partsOf(value, (part) => this.resources.has(part) || objects.has(part), WATCHED_PARTS, iterators);
+    return partsOf(value, (part) => this.resources.has(part) || objects.has(part), limit, iterators);
   }
 
-  /** Returns a function that finds a change since. If the role has run meanwhile, only the step's own targets count. After a timeout, only iterators do. */
-  watch(currentAttempt: () => object | undefined): ((hasRoleRun: boolean, hasTimedOut: boolean) => Change | undefined) | undefined {
+  /** Returns a function that finds a change since. If the role has run meanwhile, only the step's own targets count. While the step still runs, only iterators do. */
+  watch(currentAttempt: () => object | undefined): ((hasRoleRun: boolean, isRunning: boolean) => Change | undefined) | undefined {
     if (this.#variables.size === 0) return undefined;
     const targets = targetsOf(this.#code);
-    const mayAssign = boundCall(this.fn) === undefined && (DESTRUCTURING.test(this.#code) || [...this.#variables.keys()].some((it) => targets.has(it)));
+    const mayAssign = DESTRUCTURING.test(this.#code) || [...this.#variables.keys()].some((it) => targets.has(it));
     const read = (): Map<string, unknown> => (mayAssign ? this.#read() : this.#variables);
     const iterators: Cursor[] = [];
     let owner = "";
@@ -140,9 +140,9 @@ export class Captures {
     });
     const watched = withSources(iterators);
     const advances = watched.map((iterator) => watchIterator(iterator, currentAttempt));
-    return (hasRoleRun, hasTimedOut) => {
+    return (hasRoleRun, isRunning) => {
       const after = read();
-      for (const [name, parts] of hasTimedOut ? [] : before) {
+      for (const [name, parts] of isRunning ? [] : before) {
         if (hasRoleRun && !targets.has(name) && !this.#callsMutator(after.get(name))) continue;
         const values = difference(name, parts, this.#contents(after.get(name)));
         if (values !== undefined) return { mark: name.slice(0, MAX_MARK_CHARACTERS), values };
@@ -152,6 +152,19 @@ export class Captures {
       const record = ADVANCED + entries.join();
       const isLost = entries.includes(undefined) || record.length > MAX_MARK_CHARACTERS;
       return isLost ? { mark: owner.slice(0, MAX_MARK_CHARACTERS) } : { mark: record, iterators: watched };
+    };
+  }
+
+  /** Returns a function that finds a change since, in the variables that hold small objects. */
+  snapshot(): () => Change | undefined {
+    const read = (value: unknown): unknown[] => this.#contents(value, [], COMPARED_PARTS);
+    const before = Array.from(this.#variables, ([name, value]) => [name, value, read(value)] as const);
+    return () => {
+      for (const [name, value, parts] of before) {
+        const values = difference(name, parts, read(value));
+        if (values !== undefined) return { mark: name.slice(0, MAX_MARK_CHARACTERS), values };
+      }
+      return undefined;
     };
   }
 
@@ -171,20 +184,29 @@ export class Captures {
 
   #read(): Map<string, unknown> {
     const bound = boundCall(this.fn);
-    const text = (this.#code = textOf(bound?.declaration.run ?? this.fn));
+    this.#code = textOf(bound?.declaration.run ?? this.fn);
     const found = new Map<string, unknown>();
-    if (bound !== undefined) {
-      for (const [at, value] of bound.values.entries()) {
-        if (typeof value !== "object" || value === null || surroundingsOf(this.role).objects.has(value)) continue;
-        found.set(parametersOf(bound.declaration.run)[at] || `args[${at}]`, value);
-      }
-      return found;
+    if (bound === undefined) return this.#readClosure(this.fn, found);
+    const { objects } = surroundingsOf(this.role);
+    for (const [at, value] of bound.values.entries()) {
+      if (typeof value !== "object" || value === null || objects.has(value)) continue;
+      found.set(parametersOf(bound.declaration.run)[at] || `args[${at}]`, value);
     }
+    for (const callback of bound.values.flatMap((it) => (isRecord(it) && !objects.has(it) ? fieldsOf(it, false).map(([, field]) => field) : [it]))) {
+      if (typeof callback !== "function" || objects.has(callback) || !isOfApp(callback)) continue;
+      this.#code += `\n${textOf(callback)}`;
+      this.#readClosure(callback, found);
+    }
+    return found;
+  }
+
+  #readClosure(fn: object, found: Map<string, unknown>): Map<string, unknown> {
+    const text = textOf(fn);
     const key = `${this.step} ${text}`;
     if (independent.has(key)) return found;
     const outer = surroundingsOf(this.role);
     // The outermost scope is the module, unless no function uses its variables. The innermost declaration of a name counts.
-    const scopes = scopesOf(this.fn).slice(0, outer.scopes.size > 0 ? -1 : undefined).filter((scope) => !outer.scopes.has(identify(scope)));
+    const scopes = scopesOf(fn).slice(0, outer.scopes.size > 0 ? -1 : undefined).filter((scope) => !outer.scopes.has(identify(scope)));
     const visible = new Map(scopes.reverse().flatMap(({ object }) => Object.entries(object)));
     const names = new Set(text.match(NAMES));
     for (const name of names) {
@@ -192,7 +214,7 @@ export class Captures {
       if (typeof value === "function") {
         this.#code += `\n${textOf(value)}`;
         for (const inner of textOf(value).match(NAMES) ?? []) names.add(inner);
-      } else if (visible.has(name) && !(value instanceof Object && outer.objects.has(value))) {
+      } else if (visible.has(name) && !found.has(name) && !(value instanceof Object && outer.objects.has(value))) {
         found.set(name, value);
       }
     }
