@@ -100,11 +100,15 @@ class Session:
                 self._record_rewind(rollback)
 
     async def rewind(self, **options: Any) -> Rollback:
-        """Rewinds the session, and records the plan. It accepts every repeat, and keeps every answer that can be kept."""
+        """Rewinds the session, and records the plan. It accepts every repeat, and keeps every answer that still applies."""
         steps = (await self.handle.rewind(**options, dry_run=True, force=True)).steps
         confirm = [f"{step.role}:{step.key or step.name}" for step in steps if step.fate in _LASTING]
         answers = {step.name for step in steps if step.fate == "undecided"}
         lost = {step.name for step in steps if step.fate == "withdrawn"}
+        # An answer from before a rollback may be about the subject of another variant.
+        self.read()
+        if [it.event for it in self.evidence.of("answer", "raise", "variant")][-1:] != ["answer"]:
+            lost |= answers & {"answer"}
         plan = await self.handle.rewind(**options, confirm=confirm, keep=sorted(answers - lost), ask_again=sorted(lost))
         self._record_rewind(plan)
         return plan
