@@ -85,7 +85,8 @@ class _Reduced(Exception):
             vars(reduced).update(build=partial(build, *arguments), state=state[0] if state else None)
             copy = cls()
             vars(copy).update(exact.decode(*codecs.join(exact.encode(vars(reduced)))))
-            if type(copy.rebuild()) is type(error):
+            # The reducer of OpenAI's errors omits their text, body and code.
+            if type(rebuilt := copy.rebuild()) is type(error) and str(rebuilt) == str(error):
                 reduced.__cause__ = error
                 return reduced
         return None
