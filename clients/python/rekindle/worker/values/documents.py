@@ -32,7 +32,7 @@ def kind_of(cls: type) -> Kind | None:
     if name == "_csv.writer":
         # It leads to the method `write` of its buffer.
         return Kind(gc.get_referents)
-    if name == "xml.Element":
+    if (cls.__module__, cls.__name__) == ("xml.etree.ElementTree", "Element"):
         return Kind(lambda element: [element.attrib, element.tag, element.text, element.tail, *element], _write_element)
     if cls is array.array:
         return Kind(lambda numbers: [numbers.tobytes()], _write_array)

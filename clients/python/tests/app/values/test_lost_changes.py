@@ -17,6 +17,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator
 from email.message import EmailMessage
 from typing import Any
+from xml.dom import minidom
 from xml.etree import ElementTree
 
 import httpx
@@ -330,6 +331,11 @@ def test_a_replay_repeats_a_change_to_the_data_of_a_library(make: Any, change: A
         return bool(read(value) == changed != read(make()))
 
     assert run(body)
+
+
+def test_a_step_may_read_an_element_of_minidom() -> None:
+    element = minidom.parseString("<order/>").documentElement
+    assert run(lambda ctx: ctx.step("read", lambda it: it.tagName, element)) == "order"
 
 
 def test_a_step_may_send_a_mail_whose_id_differs_in_the_replay() -> None:
