@@ -313,6 +313,17 @@ test("a compensation may read its own result, a later progress and an extended r
       }
     },
     async (ctx) => {
+      let booking = "";
+      for (const hotel of ["a", "b"]) booking = await ctx.step("book", () => hotel, { compensate: (booking) => booking });
+      return ((): string => booking)();
+    },
+    async (ctx) => {
+      let order = { id: 1, status: "new" };
+      await ctx.step("charge", () => order.status, { compensate: () => order.id });
+      order = { ...order, status: "paid" };
+      await ctx.step("ship", () => order.status);
+    },
+    async (ctx) => {
       let shipped = 0;
       for (const total of [100, 200]) await ctx.step("charge", () => total, { compensate: () => total - shipped });
       shipped += 60;

@@ -308,7 +308,7 @@ export class RoleContext extends RoleSignals implements Context {
         recorded,
         digest: args === undefined ? undefined : argumentsDigest(args),
         signature,
-        ledger: { ...describeCall(instance, fn, options, instance.waits.inbox.tokens), adjacent: readonly || args !== undefined ? undefined : adjacentDigests(captures) },
+        ledger: { ...describeCall(instance, fn, options, instance.waits.inbox.tokens), adjacent: readonly || args !== undefined || boundCall(fn) ? undefined : adjacentDigests(captures) },
         arguments: shown !== undefined && instance.app.recordsArguments ? preview([shown].flat()) : undefined,
         limit: limited,
         origin: new Error(),

@@ -192,8 +192,9 @@ export class Captures {
       if (typeof value !== "object" || value === null || objects.has(value)) continue;
       found.set(parametersOf(bound.declaration.run)[at] || `args[${at}]`, value);
     }
-    for (const callback of bound.values.flatMap((it) => (isRecord(it) && !objects.has(it) ? fieldsOf(it, false).map(([, field]) => field) : [it]))) {
-      if (typeof callback !== "function" || objects.has(callback) || !isOfApp(callback)) continue;
+    const isOwn = (value: object): boolean => !objects.has(value) && !this.resources.has(value);
+    for (const callback of bound.values.flatMap((it) => (isRecord(it) && isOwn(it) ? fieldsOf(it, false).map(([, field]) => field) : [it]))) {
+      if (typeof callback !== "function" || !isOwn(callback) || !isOfApp(callback)) continue;
       this.#code += `\n${textOf(callback)}`;
       this.#readClosure(callback, found);
     }

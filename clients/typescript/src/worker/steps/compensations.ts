@@ -6,7 +6,7 @@ import { isRecord } from "../../codecs/digests.js";
 import type { Payload } from "../../codecs/envelope.js";
 import type { Compensate } from "../../context.js";
 import { AppError, PayloadError } from "../../errors.js";
-import { textOf } from "../../source/text.js";
+import { parametersOf, textOf } from "../../source/text.js";
 import type { Memos } from "../matching/memos.js";
 import type { Adopted } from "../transport/frames.js";
 import { argumentsOf, decodeResult } from "./arguments.js";
@@ -77,12 +77,15 @@ export class Compensations {
   checkVariables(memos: Memos): void {
     const previous = new Map<string, [then: unknown, now: unknown]>();
     for (const { name, captures, compensate, undoCaptures } of this.#closures) {
+      const code = textOf(compensate as object);
       for (const [variable, now] of undoCaptures?.present() ?? []) {
-        const [place, then] = [`${variable} ${textOf(compensate as object)}`, undoCaptures?.variables.get(variable)];
+        if (parametersOf(compensate as object).includes(variable)) continue;
+        const place = `${variable} ${code}`;
+        const then = undoCaptures?.variables.get(variable);
         const pass = previous.get(place);
         previous.set(place, [then, now]);
         const isReused = pass !== undefined && Object.is(pass[1], now) && !retains(then, pass[0]);
-        if (!isReused && (!captures?.variables.has(variable) || retains(now, then))) continue;
+        if (!isReused && (!captures?.variables.has(variable) || retains(now, then, fieldsRead(code, variable)))) continue;
         const problem = `the compensation of step \`${name}\` captures the variable \`${variable}\`, which has had another value since`;
         memos.dispute(`rebound/${variable}`, `${problem}; let it use the step's result, or a \`const\` copy of the value that it needs`);
       }
@@ -141,8 +144,15 @@ function compensationOf(step: string): Compensate<never> | undefined {
   return findDeclaration(step)?.options.compensate;
 }
 
-/** Whether a value equals an earlier one, or only has more fields. */
-function retains(value: unknown, earlier: unknown): boolean {
+/** The fields of a variable that the code reads. Is undefined if it may use the whole value. */
+function fieldsRead(code: string, variable: string): string[] | undefined {
+  const uses = [...code.matchAll(/([\w$]+)(?=\??\.([\w$]+)|)/g)].filter(([, name]) => name === variable).map(([, , field]) => field);
+  return uses.length > 0 && uses.every((field): field is string => field !== undefined) ? uses : undefined;
+}
+
+/** Whether a value equals an earlier one in these fields, by default in all that it had. */
+function retains(value: unknown, earlier: unknown, fields?: string[]): boolean {
   if (!isRecord(value) || !isRecord(earlier)) return isDeepStrictEqual(value, earlier);
-  return Object.entries(earlier).every(([key, item]) => isDeepStrictEqual(Reflect.get(value, key), item));
+  const read = Object.entries(earlier).filter(([key]) => fields?.includes(key) ?? true);
+  return read.every(([key, item]) => isDeepStrictEqual(Reflect.get(value, key), item));
 }

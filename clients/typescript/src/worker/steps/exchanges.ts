@@ -9,7 +9,7 @@ import type { ClientRequest } from "node:http";
 import { scope } from "./scope.js";
 
 /** These have no effect. */
-const SAFE_METHODS = new Set(["GET", "HEAD", "OPTIONS"]);
+const SAFE_METHODS = new Set(["GET", "HEAD", "OPTIONS", "CONNECT"]);
 
 /** The unanswered requests, by their attempt, and by each request of that attempt. */
 const unanswered = new WeakMap<object, Set<object>>();
