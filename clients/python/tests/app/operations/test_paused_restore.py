@@ -100,4 +100,7 @@ def test_resuming_a_restored_cluster_leaves_the_child_of_a_paused_session_paused
 
     with Cluster(tmp_path / "new", nodes=1, snapshot=backup) as new, new.client() as client:
         new.resume_restored()
-        assert [client.session(id).status() == "paused" for id in ("order", "basket", child.id)] == [False, True, True]
+        client.session("order").send("pay")
+        client.session("order").result(TIMEOUT)
+        # A session that had an agent is paused only once the leader has released it.
+        until(lambda: all(client.session(id).status() == "paused" for id in ("basket", child.id)))
