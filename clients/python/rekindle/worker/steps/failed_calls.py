@@ -25,7 +25,7 @@ class FailedCall(NamedTuple):
         return cls(call.key, _objects(call))
 
     def has_objects_of(self, call: Call) -> bool:
-        """Compares by identity, except for scalars, which a replay decodes anew."""
+        """Compares by identity, except for scalars, which are new objects in a replay."""
         objects = _objects(call)
         return len(objects) == len(self.objects) and all(
             one is other or (type(one) is type(other) and type(one) in SCALARS and one == other)
