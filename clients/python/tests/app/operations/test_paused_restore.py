@@ -39,10 +39,14 @@ app.schedule("0 0 29 2 *", workflow=clock)
 """
 
 
-def test_a_restore_runs_nothing_until_resumed_and_keeps_real_time(tmp_path: Path) -> None:
+@pytest.fixture(autouse=True)
+def directories(tmp_path: Path) -> None:
     for name in ("code", "old", "new"):
         (tmp_path / name).mkdir()
     (tmp_path / "code" / "app.py").write_text(APP)
+
+
+def test_a_restore_runs_nothing_until_resumed_and_keeps_real_time(tmp_path: Path) -> None:
     ledger, backup = tmp_path / "ledger", tmp_path / "backup"
     with Cluster(tmp_path / "old", nodes=1) as old, old.client() as client:
         old.deploy(tmp_path / "code" / "app.py")
@@ -86,9 +90,6 @@ def test_a_restore_runs_nothing_until_resumed_and_keeps_real_time(tmp_path: Path
 
 
 def test_resuming_a_restored_cluster_leaves_the_child_of_a_paused_session_paused(tmp_path: Path) -> None:
-    for name in ("code", "old", "new"):
-        (tmp_path / name).mkdir()
-    (tmp_path / "code" / "app.py").write_text(APP)
     ledger, backup = tmp_path / "ledger", tmp_path / "backup"
     with Cluster(tmp_path / "old", nodes=1) as old, old.client() as client:
         old.deploy(tmp_path / "code" / "app.py")
