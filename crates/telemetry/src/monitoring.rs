@@ -12,7 +12,7 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use rekindle_console::terminal::stderr_log;
-use rekindle_net::pki::der;
+use rekindle_net::pki::certificate::not_after;
 use rekindle_net::transport::Transport;
 use rekindle_node::Observer;
 use rekindle_web::connection_limit::LimitedListener;
@@ -82,7 +82,7 @@ fn certificate_expiry(transport: &Transport) -> String {
     const NAME: &str = "rekindle_certificate_expiry_timestamp_seconds";
     let Some(certificates) = transport.certificates() else { return String::new() };
     let samples = [("own", &certificates.chain), ("ca", &certificates.authorities)].map(|(kind, all)| {
-        let first = all.iter().filter_map(|certificate| der::not_after(certificate)).min();
+        let first = all.iter().filter_map(|certificate| not_after(certificate)).min();
         first.map_or_default(|seconds| format!("{NAME}{{certificate=\"{kind}\"}} {seconds}\n"))
     });
     format!("# HELP {NAME} When the first certificate in use expires.\n# TYPE {NAME} gauge\n{}", samples.concat())

@@ -1,6 +1,6 @@
 //! A certificate authority for clusters that have no other: a CA key, and certificates for nodes, agents and clients.
 
-pub mod der;
+pub mod certificate;
 pub mod existing;
 pub mod join_token;
 

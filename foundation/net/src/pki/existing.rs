@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::transport::certificates;
 use anyhow::{Context, Result, ensure};
 
-use super::der::alternative_names;
+use super::certificate::alternative_names;
 use super::{CA_KEY, CERTIFICATE_PROFILES};
 
 /// The existing files with this name in the `node`, `agent` and `client` subdirectories.

@@ -1,66 +1,25 @@
-//! Reads the expiry time and the host names of an X.509 certificate (RFC 5280, section 4.1).
-#![expect(
-    clippy::redundant_closure_for_method_calls,
-    reason = "yasna's methods are not general enough in their lifetimes"
-)]
+//! Reads the expiry time and the host names of an X.509 certificate.
 
 use std::net::IpAddr;
 
-use yasna::tags::TAG_UTCTIME;
-use yasna::{Tag, parse_ber};
-
-const SUBJECT_ALT_NAME: [u64; 4] = [2, 5, 29, 17];
-/// The numbers of context-specific tags.
-const VERSION: u64 = 0;
-const EXTENSIONS: u64 = 3;
-const DNS_NAME: u64 = 2;
-const IP_ADDRESS: u64 = 7;
+use x509_parser::extensions::GeneralName;
+use x509_parser::parse_x509_certificate;
 
 /// The end of a certificate's validity, in seconds of Unix time.
 pub fn not_after(certificate: &[u8]) -> Option<i64> {
-    let fields = sequence(sequence(certificate)?.first()?)?;
-    // The optional version, the serial number, the algorithm and the issuer precede the validity.
-    let has_version = tagged(VERSION, fields.first()?).is_some();
-    let validity = sequence(fields.get(3 + usize::from(has_version))?)?;
-    let end = parse_ber(validity.get(1)?, |reader| match reader.lookahead_tag()? {
-        TAG_UTCTIME => Ok(*reader.read_utctime()?.datetime()),
-        _ => Ok(*reader.read_generalized_time()?.datetime()),
-    });
-    Some(end.ok()?.unix_timestamp())
+    Some(parse_x509_certificate(certificate).ok()?.1.validity().not_after.timestamp())
 }
 
 /// The host names and addresses of a certificate, in their order.
 pub(super) fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
-    let mut names = Vec::new();
-    for name in sequence(&extension(certificate, &SUBJECT_ALT_NAME)?)? {
-        if let Some(host) = tagged(DNS_NAME, &name) {
-            names.push(String::from_utf8(host).ok()?);
-        } else if let Some(address) = tagged(IP_ADDRESS, &name) {
-            let v4 = <[u8; 4]>::try_from(address).map(IpAddr::from);
-            names.push(v4.or_else(|address| <[u8; 16]>::try_from(address).map(IpAddr::from)).ok()?.to_string());
-        }
-    }
-    Some(names)
-}
-
-fn extension(certificate: &[u8], id: &[u64]) -> Option<Vec<u8>> {
-    let fields = sequence(sequence(certificate)?.first()?)?;
-    sequence(&tagged(EXTENSIONS, fields.last()?)?)?.iter().find_map(|extension| {
-        let parts = sequence(extension)?;
-        let found = parse_ber(parts.first()?, |reader| reader.read_oid()).ok()?;
-        parse_ber(parts.last()?, |reader| reader.read_bytes()).ok().filter(|_| found.components() == id)
-    })
-}
-
-/// The encoded elements of a sequence.
-fn sequence(encoded: &[u8]) -> Option<Vec<Vec<u8>>> {
-    parse_ber(encoded, |reader| reader.collect_sequence_of(|element| element.read_der())).ok()
-}
-
-/// The content of an element, if it has this context-specific tag.
-fn tagged(number: u64, encoded: &[u8]) -> Option<Vec<u8>> {
-    let element = parse_ber(encoded, |reader| reader.read_tagged_der()).ok()?;
-    (element.tag() == Tag::context(number)).then(|| element.value().to_vec())
+    let (_, certificate) = parse_x509_certificate(certificate).ok()?;
+    let text = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(host) => Some(host.to_owned()),
+        GeneralName::IPAddress(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d]).to_string()),
+        GeneralName::IPAddress(address) => Some(IpAddr::from(<[u8; 16]>::try_from(address).ok()?).to_string()),
+        _ => None,
+    };
+    Some(certificate.subject_alternative_name().ok()??.value.general_names.iter().filter_map(text).collect())
 }
 
 #[cfg(test)]
