@@ -15,6 +15,7 @@ mod faults;
 mod history;
 mod link;
 mod messages;
+mod outcome;
 mod parts;
 mod plan;
 mod players;
@@ -34,8 +35,9 @@ use self::exploration::Exploration;
 use self::faults::Fault;
 use self::link::Link;
 use self::messages::{Directive, Report};
+use self::outcome::Outcome;
 use self::plan::Plan;
-use self::run::{Outcome, Run};
+use self::run::Run;
 
 /// Serves one test.
 pub fn serve(input: impl Read + 'static, output: impl Write + 'static) -> anyhow::Result<()> {

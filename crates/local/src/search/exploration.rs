@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::faults::{Fault, Kind};
 use super::messages::Options;
+use super::outcome::Outcome;
 use super::parts::Script;
-use super::run::Outcome;
 
 pub(super) struct Exploration<'a> {
     options: &'a Options,

@@ -2,9 +2,9 @@
 
 use super::faults::{Fault, Kind};
 use super::messages::{Crash, Selection};
+use super::outcome::Outcome;
 use super::plan::Plan;
 use super::players::Player;
-use super::run::Outcome;
 
 /// A crash with its description.
 pub(super) type Point = (Crash, String);

@@ -4,66 +4,32 @@
 //! only when no role awaits a running step. A crash and its replay fit into one turn, so the other roles cannot observe them, and every race resolves as
 //! in the run without a crash.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rekindle_statemachine::apps::journal::{Record, Verdict};
-use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 
-use super::attempts::{Attempts, Identity};
+use super::attempts::Identity;
 use super::branches::Trails;
-use super::cast::{self, Cast, Stage};
+use super::cast::{Cast, Stage};
 use super::faults::{Fault, Kind};
 use super::link::{Incoming, Link, unreadable};
 use super::messages::{Crash, Directive, Request, State, Timers};
+use super::outcome::{Outcome, Recorder};
 use super::parts::Script;
 use super::plan::{Plan, Scripted};
-use super::players::{Player, Players, Wait};
+use super::players::{Player, Wait};
 use super::points::Cancellation;
-use super::transcript::Transcript;
 use super::{replays, waits};
-use crate::simulated::{Notice, Observer, World};
+use crate::simulated::World;
 
 /// A role may become blocked without a frame, so a busy one is polled often. The end of a step has a frame, which ends the wait.
 const ROLE_POLL_INTERVAL_MS: u64 = 1;
 const STEP_POLL_INTERVAL_MS: u64 = 20;
 /// How long a role may wait for something outside the session, unless the SDK has background tasks.
 const TURN_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// What has happened in a run.
-#[derive(Default)]
-pub(super) struct Outcome {
-    pub(super) players: Players,
-    pub(super) attempts: Attempts,
-    pub(super) transcript: Transcript,
-    pub(super) trails: Trails,
-    pub(super) cast: Cast,
-    /// Those that the played roles have made.
-    pub(super) choices: Script,
-    /// Precedes the seed of each role, from which its random values and idempotency keys derive.
-    seed: String,
-    /// Families that may never be seen to block, such as one with a heartbeat task. Their turns end without a wait.
-    pub(super) restless: BTreeSet<String>,
-    pub(super) elapsed_ms: u64,
-    pub(super) has_crashed: bool,
-    /// The crash interrupted a step that declares no way to recover.
-    pub(super) is_inconclusive: bool,
-    /// Describes the point at which the search has cancelled the session.
-    pub(super) cancelled_while: Option<String>,
-}
-
-impl Outcome {
-    /// Lets the test check a finished run, before the next one has any effect.
-    pub(super) fn submit(&self, plan: &Plan, link: &mut Link) {
-        for (id, _) in plan.played() {
-            cast::send_received(plan, link, &self.trails, id);
-        }
-        self.transcript.submit(link, self.cancelled_while.as_deref(), &self.choices, &plan.target.result_role);
-    }
-}
 
 pub(super) struct Run<'a> {
     plan: &'a Plan,
@@ -574,48 +540,5 @@ impl<'a> Run<'a> {
     fn describe_waits(&self) -> String {
         let waits = waits::describe(self.plan, &self.world, &self.outcome.players, &self.unsent);
         self.outcome.cast.silenced.iter().fold(waits, |text, line| format!("{text}\n  {line}"))
-    }
-}
-
-/// Adds what the cluster does to the outcome.
-struct Recorder<'a> {
-    plan: &'a Plan,
-    link: &'a mut Link,
-    outcome: &'a mut Outcome,
-    /// The first one.
-    fault: Option<Fault>,
-}
-
-impl Observer for Recorder<'_> {
-    fn frame(&mut self, mut frame: Frame<ToWorker>) {
-        if let ToWorker::Run { early, .. } = &mut frame.header {
-            // An early result would end a step outside the order of turns.
-            *early = None;
-        }
-        match frame.header {
-            ToWorker::Stopping { .. } | ToWorker::Undo { .. } => self.link.send(&frame),
-            _ => self.outcome.players.queue_incoming(frame, self.plan, self.link),
-        }
-    }
-
-    fn value(&mut self, notice: &Notice<'_>, value: &Payload) {
-        match *notice {
-            Notice::Launched { instance, app } => self.outcome.players.launch(InstanceId(instance), app),
-            Notice::Recovered { cause } if self.fault.is_none() && !self.outcome.players.may_roll_back() => {
-                self.fault = Fault::violation(cause);
-            }
-            Notice::Paused { session, reason } if self.fault.is_none() => {
-                self.fault = Some(Fault::pause(reason, (session != self.plan.options.session).then_some(session)));
-            }
-            _ => self.outcome.transcript.note(notice, value, self.plan),
-        }
-    }
-
-    fn records(&mut self, session: &str, records: &[Record]) {
-        if session == self.plan.options.session {
-            for record in records {
-                self.outcome.trails.follow(&self.plan.target.network, record);
-            }
-        }
     }
 }
