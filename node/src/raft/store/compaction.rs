@@ -138,8 +138,10 @@ impl Compactor {
         if !is_wanted && self.weight(self.replay.bytes) < snapshot_after {
             return false;
         }
+        // The next snapshot has the loaded sessions, even if the last one had only their heads.
+        let size = size().map(|last| last.max(self.shared.values().sum()));
         // A log that is smaller than the snapshot never justifies a new one, however low disk space is.
-        let Some(size) = size().filter(|size| is_wanted || self.replay.bytes >= *size) else { return false };
+        let Some(size) = size.filter(|size| is_wanted || self.replay.bytes >= *size) else { return false };
         let replay = replay.saturating_mul((size / REPLAY_BYTES).max(1).try_into().unwrap_or(u32::MAX));
         let is_early = self.replay.bytes / EXPANSION_FACTOR < size && self.replay.takes < replay;
         // When disk space is low, do not let the log grow.
@@ -230,6 +232,16 @@ mod tests {
         assert!(!compactor.is_due(|| Some(1_000)));
         compactor.count_ended(&Apps::default());
         assert!(compactor.is_due(|| Some(1_000)));
+    }
+
+    #[test]
+    fn a_loaded_session_is_not_copied_into_a_snapshot_that_would_outweigh_the_log() {
+        let mut compactor = Compactor::new(Compaction::default(), Box::new(|_| true));
+        let mut take_turn = || {
+            compactor.count_loaded(Generation(1), 2 << 20, true);
+            compactor.is_due(|| Some(1_000))
+        };
+        assert_eq!((1..200).find(|_| take_turn()), Some(124));
     }
 
     #[test]
