@@ -195,6 +195,29 @@ def test_a_replayed_answer_does_not_overtake_the_expiry_of_a_passed_deadline(mak
     assert len(runs) > 1 and len(set(runs)) == 1 and runs[0][0]
 
 
+@pytest.mark.skipif(not hasattr(asyncio, "timeout"), reason="Python 3.11")
+def test_a_replayed_timer_does_not_move_the_clock_before_a_passed_deadline_expires(make_provider):
+    provider, runs = make_provider(evict_after=0.01), []
+
+    async def sleep_on_a_busy_loop(ctx):
+        # The callback gives the agent time to answer before the task sees its cancellation.
+        asyncio.get_running_loop().call_soon(time.sleep, 0.2)
+        await ctx.sleep(0.5)
+
+    @provider.app.workflow
+    async def flow(ctx):
+        await provider.do("first")
+        runs.append((await misses("timeout_at", lambda: sleep_on_a_busy_loop(ctx), -1), ctx.now(), time.time()))
+        await ctx.sleep(0.6)
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().questions)
+        assert replay(provider, handle) == ("completed", [])
+    assert len(runs) > 1 and len(set(runs)) == 1 and runs[0][0]
+
+
 def test_a_deadline_of_anyio_expires_in_a_replay(make_provider):
     anyio = pytest.importorskip("anyio")
     provider, runs = make_provider(evict_after=0.01), []
