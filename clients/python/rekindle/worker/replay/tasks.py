@@ -187,6 +187,7 @@ class Tasks:
             task.on_discard, task.is_wrapped = discard, introspection.is_wrapped(task)
         if self._link.losses is not None:
             self._link.losses.successes[key] = self._link.last_request
+            self._link.losses.arrivals.append((self._link.last_request, key))
             if is_reversible:
                 self._link.losses.reversible.add(key)
         while isinstance(task, RoleTask):
@@ -271,7 +272,7 @@ class Tasks:
                 losses.note_ended_block(losses.successes)
             elif (result := task.rekindle_result).keys:
                 result.has_value = not task.cancelled() and asyncio.Task.result(task) is not None
-                if result.has_value or (result.has_block_failed and losses.reversible):
+                if result.has_value or result.has_block_failed:
                     losses.results.append(result)
         if not self._link.is_gone:
             self._link.note_activity()

@@ -43,6 +43,9 @@ class Losses:
         """The last request before each, by its key."""
         self._of_ended_blocks: list[tuple[int, str]] = []
         """A heap, with the latest first."""
+        self.arrivals: list[tuple[int, str]] = []
+        """The successes in order. One moves to `_overlapping` when a call that was open beside it is abandoned."""
+        self._overlapping: set[str] = set()
 
     def note_ended_block(self, keys: Iterable[str]) -> None:
         """Notes that the block of these successes may have failed or was cancelled, which no event of the journal shows."""
@@ -52,10 +55,17 @@ class Losses:
 
     def take_overlapping(self, request: int) -> list[str]:
         """Those of them that arrived while a call was open, which is now abandoned."""
+        while self.arrivals and request <= self.arrivals[-1][0]:
+            self._overlapping.add(self.arrivals.pop()[1])
         keys = []
         while self._of_ended_blocks and request <= -self._of_ended_blocks[0][0]:
             keys.append(heapq.heappop(self._of_ended_blocks)[1])
         return keys
+
+    def overlapping(self) -> list[str]:
+        """The successes whose blocks have failed or were cancelled only after a call beside them was abandoned."""
+        lost = (it for it in self.results if it.has_block_failed and (it.is_owed or it.has_block_failed()))
+        return list(dict.fromkeys(key for result in lost for key in result.keys if key in self._overlapping))
 
     def untaken(self) -> list[str]:
         """The successes behind the results that no waiter has taken."""

@@ -478,6 +478,39 @@ def test_a_success_is_listed_if_its_block_raises_long_before_a_call_beside_it_is
     assert (status, sorted(listed)) == ("completed", [("charge", "unreceived"), ("do", "unreceived")])
 
 
+@pytest.mark.parametrize("ending", ["raises", "is cancelled"])
+def test_a_success_is_listed_if_a_call_beside_it_is_abandoned_before_its_block_ends(provider, ending):
+    provider.hold("slow")
+
+    @provider.app.workflow
+    async def flow(ctx):
+        paid = asyncio.Event()
+
+        async def pay():
+            await provider.charge("flight")
+            paid.set()
+
+        async def give_up():
+            slow = asyncio.ensure_future(provider.do("slow"))
+            await paid.wait()
+            await provider.do("fallback")
+            slow.cancel()
+            await asyncio.wait([slow])
+            provider.release("slow")
+            if ending == "raises":
+                raise ValueError
+            block.cancel()
+            await asyncio.Event().wait()
+
+        block = asyncio.gather(pay(), give_up())
+        with contextlib.suppress(ValueError, asyncio.CancelledError):
+            await block
+
+    with provider.serve() as client:
+        status, listed = provider.end(client.start(flow))
+    assert status == "completed" and ("charge", "unreceived") in listed
+
+
 def test_a_loser_is_listed_before_a_checkpoint_beside_an_idle_task(make_provider):
     provider = make_provider(evict_after=0.01)
     provider.hold("loser")
