@@ -135,13 +135,12 @@ def _track_timers(loop: asyncio.AbstractEventLoop) -> None:
             if run.repeats_sources():
                 callback, when = run.clock.alarm_at(when, callback) if delay is None else run.clock.alarm_after(delay, callback)
         if not run.records_timers:
-            run.tasks.has_set_timer = True
             handle = timer_markers.set_timer(run, original, when, (callback, *args), context)
         elif run.wake is None:
             return original(when, callback, *args, context=context)
         else:
-            run.tasks.has_set_timer = True
             handle = run.firings.set(original, run.wake, when, (callback, *args), context)
+        run.tasks.has_set_timer = True
         if run.resources.on_timer is not None:
             run.resources.on_timer(run, handle, len(args) == 2 and asyncio.isfuture(args[0]))
         return handle

@@ -36,31 +36,27 @@ class Chance:
         self._moment: object = None
         self._repeated: dict[str, Any] = {}
         """The stream of the lines that a restored role repeats."""
-        self._generator: _random.Random | None = None
-        """That of the latest call, if the role has seeded the module."""
+        self.seeded: _random.Random | None = None
+        """The role's own generator, once it has called `random.seed` or `random.setstate`."""
 
     def uuid_bytes(self, caller: FrameType) -> bytes:
         """Returns the bytes of the next UUID."""
         return self._bytes(self._stream(caller), "uuids", 16)
 
-    def seeded(self) -> _random.Random | None:
-        """The role's own generator, once it has called `random.seed` or `random.setstate`."""
-        return self._generator
-
     def call(self, method: str, given: tuple[Any, ...], caller: FrameType) -> Any:
         """Stands in for a method of the module's generator."""
         stream = self._stream(caller)
         if method == "seed" and given in ((), (None,)):
-            self._generator = stream["generator"] = None
+            self.seeded = stream["generator"] = None
             return None
         if method not in ("random", "getrandbits") and stream.get("generator") is None:
             stream["generator"] = Random(self._bytes(stream, "numbers", 16))
         if isinstance(saved := stream.get("generator"), tuple):
             stream["generator"] = Random(0)
             stream["generator"].setstate(saved)
-        self._generator = stream.get("generator")
-        if self._generator is not None:
-            return getattr(_random.Random, method)(self._generator, *given)
+        self.seeded = stream.get("generator")
+        if self.seeded is not None:
+            return getattr(_random.Random, method)(self.seeded, *given)
         if method == "random":
             return self._bits(stream, 53) / 2**53
         return self._bits(stream, *given)

@@ -195,7 +195,7 @@ def _hook_random() -> None:
 
     def spare_owner() -> dict[str, Any]:
         """`gauss` computes two values at once, and no other session may get the second."""
-        owner = generator if (reader := find_reader()) is None else reader.chance.seeded()
+        owner = generator if (reader := find_reader()) is None else reader.chance.seeded
         return {} if owner is None else vars(owner)
 
     spare = property(lambda _: spare_owner().get("gauss_next"), lambda _, value: spare_owner().update(gauss_next=value))
