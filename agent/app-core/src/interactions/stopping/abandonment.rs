@@ -35,7 +35,8 @@ pub(crate) fn abandon(
 ) {
     let key = instance.matcher.key_of(key);
     let settles = grace_ms.is_some();
-    if settles && instance.matcher.hold_deadline().is_some() && calls.call(track.role, &key).is_none() {
+    let is_replaying = track.recorded().is_some() || instance.matcher.hold_deadline().is_some();
+    if settles && is_replaying && calls.call(track.role, &key).is_none() {
         preempt(instance, &key, attempt);
     }
     let is_pending = if attempt > 0 {
