@@ -96,7 +96,7 @@ test-rust: setup venv
 test-python: build venv setup-node
 	$(PYTEST) -n 4 -m "not slow"
 
-# The oldest and the newest Python that the SDK supports.
+# The oldest and the newest Python that the SDK supports. tools/scripts/cpython_tests.py runs CPython's own tests beside an app.
 PYTHONS ?= 3.10 3.15
 test-python-versions: build
 	for version in $(PYTHONS); do \
