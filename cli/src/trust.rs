@@ -1,4 +1,4 @@
-//! Loads the credentials that this process presents, and those that nodes and agents accept: secrets, tokens and TLS certificates.
+//! Applies the security flags: loads credentials and TLS files, turns on disk encryption, and refuses to listen on the network unprotected.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! openraft's storage on the [`Disk`](crate::storage::Disk): the log, the state and its snapshots.
+//! Groups the modules that keep openraft's log, state and snapshots on the [`Disk`](crate::storage::Disk), and compact and check them.
 
 pub(super) mod compaction;
 pub(super) mod level_check;

@@ -1,7 +1,7 @@
-"""Pauses the session inside a step that may have acted, if its caller could simply call again, as an LLM does with a tool.
+"""Defines `Hold`, the settings and message for pausing a session when an AI framework's step, such as a tool call, may have acted.
 
-The outcome has no error to raise. Each replay makes another attempt, which finds the step in doubt, and so pauses again
-unless a release has declared the step idempotent or given it a lookup, or an operator has supplied its result.
+Raising an error would let the model call the tool again, so the attempt records `CONTENT_TYPE` instead. Each replay then pauses
+again, until a release declares the step idempotent or gives it a lookup, or an operator supplies its result.
 """
 
 from __future__ import annotations

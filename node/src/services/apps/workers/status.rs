@@ -74,8 +74,9 @@ pub(crate) fn stranded_warning(replica: &Replica, access: &Access, app: &str) ->
     // A reason can quote the values of another service's role.
     let example = if access.only_serves { String::new() } else { format!(" Session `{}`: {}", first.id, first.reason) };
     format!(
-        "app `{app}` has stranded sessions ({}): their version has no workers, and they cannot move to the latest one.{example}\n\
-         hint: `rekindle session list --stranded` lists them; start a worker of their version, or release code that repeats their past",
+        "app `{app}` has stranded sessions ({}): their version has no workers or is withdrawn, and they cannot move to the current one.{example}\n\
+         hint: `rekindle session list --stranded` lists them; start a worker of their version, or release code that repeats their past. \
+         After a rollback, `rekindle app release {app} VERSION --share 0` lets them finish",
         1 + own.count()
     )
 }
