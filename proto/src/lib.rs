@@ -23,3 +23,6 @@ pub mod v1 {
     /// The encoded `google.protobuf.FileDescriptorSet` of this package, including comments.
     pub const DESCRIPTORS: &[u8] = tonic::include_file_descriptor_set!("descriptors");
 }
+
+/// Marks the revisions of deployment files. If the app's name is only that of the file, it holds the file's directory, and otherwise `1`.
+pub const DEPLOYMENT_FILE_VARIABLE: &str = "REKINDLE_DEPLOYMENT_FILE";

@@ -19,9 +19,9 @@ use rekindle_files::Links;
 use rekindle_keeper::lookup::SearchPath;
 use rekindle_launch::WORKING_DIRECTORY_FILE;
 use rekindle_launch::cache::{Cache, Entry};
-use rekindle_launch::json_lines::MARK_VARIABLE;
 use rekindle_launch::python::{self, Dependencies, Interpreter, Project, Variables};
 use rekindle_processes::log::{LogSink, WorkerLog};
+use rekindle_proto::DEPLOYMENT_FILE_VARIABLE;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
@@ -197,7 +197,7 @@ impl CodeDir {
         };
         let (cache, digest) = (self.store.cache()?, hash.to_hex()[..32].to_owned());
         // The releases in one group share the files that their workers write.
-        let source = self.spec.environment.get(MARK_VARIABLE).filter(|mark| *mark != "1");
+        let source = self.spec.environment.get(DEPLOYMENT_FILE_VARIABLE).filter(|mark| *mark != "1");
         let source = source.map_or_default(|path| format!("@{:.16}", blake3::hash(path.as_bytes()).to_hex()));
         let name = (&*format!("bundles-{}{source}", self.spec.app), digest.as_str());
         let entry = cache.entry(name, archive::is_intact, |path, _| archive::unpack(self.bundle()?.as_ref(), path));

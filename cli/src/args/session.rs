@@ -108,7 +108,7 @@ pub(crate) enum Session {
     ///
     /// The role is declared with `app.external`, or with the command `["rekindle", "external"]` in a deployment file.
     /// `session show` prints its open question. A signal sent while no
-    /// question is open is buffered and answers the next one, unless you pass --question. A signal can also trigger an
+    /// question is open is buffered and answers the next one, unless you pass --question or use a deployment file. A signal can also trigger an
     /// `on signal` branch.
     ///
     /// The cluster stores the signal until the role has sent it, exactly once even after failures.

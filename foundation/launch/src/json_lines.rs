@@ -11,8 +11,6 @@ pub const COMMAND: [&str; 2] = ["rekindle", "json-lines"];
 const DEFAULT_GRACE_MS: u64 = 1_000;
 /// The variable in which a session's workers get its deadline, in milliseconds of Unix time.
 pub const DEADLINE_VARIABLE: &str = "REKINDLE_WANTED_BY";
-/// Marks the revisions of deployment files. If the app's name is only that of the file, it holds the file's directory, and otherwise `1`.
-pub const MARK_VARIABLE: &str = "REKINDLE_DEPLOYMENT_FILE";
 
 /// How a role's worker is started. Stored revisions hold it, so each new field has a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use rekindle_launch::json_lines::MARK_VARIABLE;
+use rekindle_proto::DEPLOYMENT_FILE_VARIABLE;
 use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::ids::SessionId;
 
@@ -21,7 +21,7 @@ pub async fn settle(app: &mut AppFile, file: &Path, session: &str, client: &Clie
     }
     // Files of one name in two directories are different programs, whose workers must not see each other's files.
     let directory = std::path::absolute(file)?.with_file_name("").canonicalize()?;
-    app.add_environment(&[(MARK_VARIABLE.to_owned(), directory.to_string_lossy().into_owned())])?;
+    app.add_environment(&[(DEPLOYMENT_FILE_VARIABLE.to_owned(), directory.to_string_lossy().into_owned())])?;
     let mut name: String = app.get("name").unwrap_or_default();
     let mut environment = client.app_environment(&name).await;
     if let Err(ClientError::Refused { reason, .. }) = &environment
@@ -41,7 +41,7 @@ pub async fn settle(app: &mut AppFile, file: &Path, session: &str, client: &Clie
             let apps = client.list_apps().await?;
             apps.iter().filter(|app| app.name == name).flat_map(|app| &app.revisions).all(|it| it.version.is_empty())
         }
-        Ok(environment) => environment.iter().any(|(variable, _)| variable == MARK_VARIABLE),
+        Ok(environment) => environment.iter().any(|(variable, _)| variable == DEPLOYMENT_FILE_VARIABLE),
     };
     ensure!(
         is_free,

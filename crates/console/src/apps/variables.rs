@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::Result;
 pub use rekindle_launch::json_lines::DEADLINE_VARIABLE;
-use rekindle_launch::json_lines::MARK_VARIABLE;
 use rekindle_launch::python::Variables;
+use rekindle_proto::DEPLOYMENT_FILE_VARIABLE;
 use rekindle_rpc::{Client, ClientError};
 
 use super::app_file::{AppFile, is_deployment_file};
@@ -50,7 +50,7 @@ pub async fn read_for_cluster(
     }
     app.add_environment(&[(NAMES_VARIABLE.to_owned(), names(&all))])?;
     if is_deployment_file(file) {
-        app.add_environment(&[(MARK_VARIABLE.to_owned(), "1".to_owned())])?;
+        app.add_environment(&[(DEPLOYMENT_FILE_VARIABLE.to_owned(), "1".to_owned())])?;
     }
     Ok((app, client))
 }

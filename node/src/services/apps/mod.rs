@@ -380,9 +380,12 @@ impl v1::applications_server::Applications for AppsService {
     async fn signal(&self, request: Request<v1::AppSignalRequest>) -> Answer<v1::AppSignalReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         let (request_id, payload) = (request::request_id(&request.request_id)?, convert::payload(request.payload));
-        let question = Some(request.question).filter(|number| *number > 0);
         let id = SessionId(request.id);
         erasure::intercept_signal(&self.cluster, &id).await?;
+        let question = match request.question {
+            0 => signals::implied_question(&self.cluster, (&id, request_id), &request.role, &request.label).await?,
+            number => Some(number),
+        };
         let candidate =
             signal_types::Candidate { role: &request.role, name: &request.label, question, payload: &payload };
         signal_types::check(&self.cluster, (&id, Some(request_id)), candidate).await?;

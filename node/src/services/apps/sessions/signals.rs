@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use rekindle_proto::convert::{apps as convert, request};
 use rekindle_proto::status::RequestError;
-use rekindle_proto::v1;
+use rekindle_proto::{DEPLOYMENT_FILE_VARIABLE, v1};
+use rekindle_protocol::network::Trigger;
 use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal, Start};
 use rekindle_statemachine::apps::inbox::{Delivery, RequestKey};
 use rekindle_statemachine::apps::payload::Payload;
@@ -20,6 +21,7 @@ use super::same_input;
 use super::signal_types::{self, Candidate};
 use crate::services::apps::{AppsService, erasure, values};
 use crate::services::authorization::Caller;
+use crate::services::cluster::ClusterService;
 
 const MAX_QUERY_WAIT: Duration = Duration::from_mins(1);
 /// How long after a late signal its session may still be returning. It is below the timeout of the HTTP API.
@@ -69,6 +71,39 @@ pub(crate) async fn check_start(
     }
     let candidate = Candidate { role: "", name: &signal.name, question: None, payload: &signal.payload };
     signal_types::check(cluster, (&start.id, request), candidate).await
+}
+
+/// The question that a signal answers if it names none. The external role of a deployment file takes no early signal, so a repeated one
+/// cannot answer a question that its sender has not seen.
+pub(crate) async fn implied_question(
+    cluster: &ClusterService,
+    (id, request): (&SessionId, RequestId),
+    name: &str,
+    label: &str,
+) -> Result<Option<u64>, RequestError> {
+    // The outer `None` means that the signal needs no question.
+    let find = || {
+        let (session, revision) = cluster.replica.state().apps().share(id)?;
+        let spec = &revision.spec;
+        let network = session.network(spec);
+        let role = network.role(name)?;
+        let mut fallbacks = network.roles[role.index()].nodes.iter().flat_map(|node| &node.fallbacks);
+        let needs_question = spec.environment.contains_key(DEPLOYMENT_FILE_VARIABLE)
+            && spec.is_external(name)
+            && !fallbacks.any(|it| matches!(&it.trigger, Trigger::Signal { name } if name == label));
+        needs_question.then(|| session.past.question(role).map(|question| question.number))
+    };
+    if find().is_none() {
+        return Ok(None);
+    }
+    // This node's state may be old, and an earlier attempt of the request may have answered the question.
+    cluster.consensus.read_barrier().await?;
+    match find() {
+        Some(None) if !cluster.replica.state().has_accepted(request) => Err(RequestError::invalid(format!(
+            "role `{name}` has no open question\nhint: send the signal when `rekindle session show` prints one"
+        ))),
+        found => Ok(found.flatten()),
+    }
 }
 
 /// The deduplication key of a request: the same for each retry, and different for a later session with the same id.
