@@ -38,6 +38,12 @@ use crate::commands::{Interrupts, block_on_agent};
 
 pub(crate) fn run(args: &Run, global: &Global, output: &Output) -> Result<ExitCode> {
     let deployment_file = Some(args.file.as_path()).filter(|file| is_deployment_file(file));
+    if args.from.is_some() && (args.data_dir.is_none() || args.session.is_none()) {
+        return Err(exit::usage(
+            "a copy begins paused, because it would repeat what its original has done since the snapshot\n\
+             hint: add --data-dir and --session, and run the command a second time to resume the copy",
+        ));
+    }
     let mut launch = Launch::read(
         deployment_file,
         args.session.as_deref(),

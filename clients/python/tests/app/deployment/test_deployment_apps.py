@@ -8,6 +8,7 @@ import sys
 import pytest
 from helpers import APPS
 
+from rekindle import ClientError
 from tools.cluster import SDK, TIMEOUT, Commands, until
 
 JOBS = APPS / "jobs"
@@ -40,6 +41,11 @@ def job(tmp_path):
     return shutil.copytree(JOBS, tmp_path / "job")
 
 
+def write_pay(job):
+    (job / "pay.toml").write_text(f"env.PYTHONPATH = {json.dumps(str(SDK))}\n{PAY}")
+    return job / "pay.toml"
+
+
 def rekindle(job, text, *arguments):
     (job / "job.toml").write_text(text)
     return Commands(job).run(*arguments, "job.toml")
@@ -57,8 +63,7 @@ def test_a_pool_has_a_dead_letter_and_resumes_from_checkpoints(job):
 
 
 def test_an_external_role_answers_or_misses_its_deadline(cluster, client, job):
-    (job / "pay.toml").write_text(f"env.PYTHONPATH = {json.dumps(str(SDK))}\n{PAY}")
-    cluster.cli("session", "start", job / "pay.toml", "--session", "answered")
+    cluster.cli("session", "start", write_pay(job), "--session", "answered")
     handle = client.session("answered")
     until(lambda: handle.status().status == "waiting")
     handle.signal("manager", "approve")
@@ -69,6 +74,26 @@ def test_an_external_role_answers_or_misses_its_deadline(cluster, client, job):
     handle = client.start("pay")
     handle.result(timeout=TIMEOUT)
     assert list(handle.outputs("shop")) == ["expired"]
+
+
+def test_a_repeated_signal_does_not_answer_the_next_question(cluster, client, job):
+    cluster.cli("session", "start", write_pay(job), "--session", "repeated")
+    handle = client.session("repeated")
+    until(lambda: handle.status().questions)
+    handle.pause()
+    until(lambda: handle.status().status == "paused")
+    handle.signal("manager", "approve")
+    with pytest.raises(ClientError, match="question"):
+        handle.signal("manager", "approve")
+    handle.resume()
+    assert list(handle.outputs("shop")) == ["approve"]
+
+
+def test_a_signal_before_its_question_is_refused(cluster, client, job):
+    cluster.cli("session", "start", write_pay(job), "--session", "early", "--delay", "1h")
+    with pytest.raises(ClientError, match="role `manager` has no open question"):
+        client.session("early").signal("manager", "approve")
+    client.session("early").terminate()
 
 
 @pytest.mark.parametrize(
@@ -132,6 +157,16 @@ def test_a_snapshot_file_of_format_1_still_starts(cluster, client, job):
     assert question.payload == 7
     handle.signal("manager", "approve")
     assert list(handle.outputs("shop")) == ["approve"]
+
+
+def test_run_resumes_a_copy_only_when_it_is_repeated(job):
+    (job / "jobs.scr").write_text((JOBS / "jobs.scr").read_text().replace("24h", "876000h"))
+    command = ("run", write_pay(job), "--from", JOBS / "pay-snapshot-1.json", "--signal", "manager:approve")
+    refused = Commands(job).run(*command)
+    assert refused.returncode == 2 and "add --data-dir and --session" in refused.stderr
+    first, second = (Commands(job).run(*command, "--data-dir", job / ".data", "--session", "copy") for _ in range(2))
+    assert (first.returncode, first.stdout.count("shop:")) == (1, 0), first.stderr
+    assert second.returncode == 0 and 'shop: "approve"' in second.stdout, second.stderr
 
 
 @pytest.mark.parametrize(("again", "effects", "status"), [("3 2 1", "1 2 3", 0), ("4 2 1 3", "1 2 3 4", 0), ("3 1", "1 2 3", 1)])
