@@ -35,7 +35,7 @@ EXACT = "application/vnd.rekindle.exact"
 _IMMUTABLE_TYPE, _HEAP_TYPE = 1 << 8, 1 << 9
 _TEXT = frozenset({str})
 _MIN_ROWS = 32
-_MIN_BUFFERED_TEXTS = 4096
+_MIN_BUFFERED_TEXTS, _MIN_BUFFERED_CHARACTERS = 4096, 32 << 10
 _MAX_FLATTENED_ITEMS = 1 << 16
 """Bounds the memory that a value which contains itself takes before it is refused."""
 
@@ -147,7 +147,8 @@ def _table(values: list[Any], writer: Writer) -> Any:
         groups = (list(compress(values, map(is_, map(type, values), repeat(it)))) for it in classes)
         iterators = writer.each("builtins:iter", [_walk(group, writer) for group in groups])
         return writer.each("builtins:next", writer.each("operator:getitem", writer.repeat(iterators), order))
-    if cls is str and len(values) >= _MIN_BUFFERED_TEXTS and (text := "\0".join(values)).count("\0") < len(values):
+    is_long = len(values) >= _MIN_BUFFERED_TEXTS or (cls is str and not writer.is_for_digest and sum(map(len, values)) >= _MIN_BUFFERED_CHARACTERS)
+    if cls is str and is_long and (text := "\0".join(values)).count("\0") < len(values):
         with contextlib.suppress(UnicodeEncodeError):
             return writer.call("builtins:str.split", writer.call("builtins:str", writer.buffer("bytes", text.encode()), "utf-8"), "\0")
     if cls is dict and (rows := _rows(values, list(values[0]), writer)):
@@ -180,7 +181,7 @@ def _table_of_objects(cls: Any, values: list[Any], writer: Writer) -> Any:
         return rows and writer.each(name_of(_object), writer.repeat(name_of(cls)), rows, writer.repeat(unset))
     if encoder is _model and cls.__getstate__.__module__ == "pydantic.main":
         states = list(map(cls.__getstate__, values))
-        if len(keys_of_all := {tuple(it["__dict__"]) for it in states}) == 1:
+        if len(keys_of_all := set(map(tuple, map(itemgetter("__dict__"), states)))) == 1:
             description = writer.repeat(_walk(generics.describe(cls), writer))
             return writer.each(name_of(_state), description, _walk(states, writer), writer.repeat(absent(cls, *keys_of_all)))
     return None
