@@ -9,6 +9,8 @@ from ...errors import PayloadError
 from ..envelope import Encoded, join
 
 Conversion = Callable[[Any], Any]
+Snapshot = tuple[Any, Conversion]
+"""A copy of a value, and a function whose results for the two have the same exact encoding only while they are equal."""
 
 
 class Codec(NamedTuple):
@@ -23,6 +25,8 @@ class Codec(NamedTuple):
     """Makes an object equal to another, to repeat what a step did to its argument."""
     contents: Conversion | None = None
     """Replaces `encode` in a comparison, if equal values may have different encodings."""
+    snapshot: Callable[[Any], Snapshot | None] | None = None
+    """Returns None if encoding the value twice is the only way to notice a change, or the faster one."""
 
     @property
     def is_registered(self) -> bool:

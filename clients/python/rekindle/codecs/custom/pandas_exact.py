@@ -7,10 +7,12 @@ from typing import Any
 
 from ...errors import PayloadError
 from . import pandas_plain
-from .codec import Codec, reinitialise
+from .codec import Codec, Snapshot, reinitialise
 
 numpy: Any = import_module("numpy")
 pandas: Any = import_module("pandas")
+
+_COPIED_CELLS = range(1 << 13, 1 << 23)
 
 
 def _encode_column(column: Any) -> list[Any]:
@@ -101,10 +103,43 @@ def _assign(target: Any, source: Any) -> None:
     target.attrs = source.attrs
 
 
+def _columns(value: Any) -> list[Any]:
+    return [value] if value.ndim == 1 else [column for _, column in value.items()]
+
+
+def _is_text(column: Any) -> bool:
+    return isinstance(column.dtype, pandas.StringDtype) or (column.dtype == object and pandas.api.types.infer_dtype(column) == "string")
+
+
+def _snapshot(value: Any) -> Snapshot | None:
+    """Only texts are slow to encode. A copy would share any other object, so it would change with the original."""
+    if value.size not in _COPIED_CELLS or value.attrs:
+        return None
+    objects = [column for column in _columns(value) if column.dtype.kind == "O" and column.dtype.name != "category"]
+    if not (objects and all(map(_is_text, objects))):
+        return None
+    copy = value.copy()
+    copy.index = value.index.copy(deep=True)
+    return copy, _outline
+
+
+def _outline(value: Any) -> Any:
+    names = value.name if value.ndim == 1 else value.columns
+    index = [_identify(value.index), value.index.name] if _is_text(value.index) else value.index
+    return [_identify(it) if _is_text(it) else _encode_column(it) for it in _columns(value)], index, names, value.attrs
+
+
+def _identify(texts: Any) -> Any:
+    """Their addresses. They are immutable, as is an array of Arrow, and the copy keeps them alive."""
+    if isinstance(texts.array, pandas.arrays.ArrowStringArray):
+        return repr(texts.dtype), id(texts.array.__arrow_array__())
+    return repr(texts.dtype), numpy.frombuffer(numpy.ascontiguousarray(texts.array), numpy.uint8)
+
+
 _INDEXES = ("Index", "CategoricalIndex", "DatetimeIndex", "IntervalIndex", "PeriodIndex", "TimedeltaIndex")
 _CONVERSIONS: dict[str, tuple[Any, ...]] = {
-    "DataFrame": (_encode_frame, _decode_frame, (pandas_plain.encode_frame, pandas_plain.decode_frame), _assign),
-    "Series": (_encode_series, _decode_series, (pandas_plain.encode_series, pandas_plain.decode_series), _assign),
+    "DataFrame": (_encode_frame, _decode_frame, (pandas_plain.encode_frame, pandas_plain.decode_frame), _assign, None, _snapshot),
+    "Series": (_encode_series, _decode_series, (pandas_plain.encode_series, pandas_plain.decode_series), _assign, None, _snapshot),
     **dict.fromkeys(_INDEXES, (_encode_index, _decode_index)),
     "RangeIndex": (
         lambda index: (range(index.start, index.stop, index.step), index.name),

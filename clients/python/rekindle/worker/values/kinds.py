@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import io
 import sys
@@ -16,6 +17,7 @@ from zlib import crc32
 
 from ... import codecs
 from ...codecs import custom, exact, state
+from ...codecs.custom.codec import Snapshot
 from ...codecs.plain import lineage
 from ...codecs.state import SCALARS
 from ...errors import PayloadError
@@ -195,10 +197,29 @@ def _write_encoded(value: Any, items: list[Any]) -> None:
 
 def _read_encoded(value: Any) -> list[Any]:
     try:
-        parts = exact.encode([value], notes=False, is_for_digest=True, tables=True)[1]
+        return [_checksum(value)]
     except PayloadError:
         return [outline([value])]
-    return [reduce(lambda crc, part: crc32(part, crc), parts, 0)]
+
+
+def _checksum(value: Any) -> int:
+    return reduce(lambda crc, part: crc32(part, crc), exact.encode([value], notes=False, is_for_digest=True, tables=True)[1], 0)
+
+
+def snapshots(values: list[Any]) -> list[Snapshot]:
+    """Empty unless each of these values of one class has one. Another thread may be changing them, here and in `matches`."""
+    with contextlib.suppress(Exception):
+        if (codec := custom.find(type(values[0]))) and codec.snapshot and all(found := list(map(codec.snapshot, values))):
+            return list(filter(None, found))
+    return []
+
+
+def matches(value: Any, snapshot: Snapshot) -> bool:
+    """False if the value may have changed."""
+    copy, outline_of = snapshot
+    with contextlib.suppress(Exception):
+        return _checksum(outline_of(value)) == _checksum(outline_of(copy))
+    return False
 
 
 ENCODED = Kind(_read_encoded, _write_encoded)

@@ -81,8 +81,11 @@ def _texts(values: list[str]) -> list[object]:
     known, crc = _recent_texts.pop(id(values[0]), ([], 0))
     if values[: len(known)] != known:
         known, crc = [], 0
-    added = _SEPARATOR.join([*values[len(known) :], ""])
-    crc = crc32(added.encode(errors="surrogatepass"), crc)
+    added = ""
+    for start in range(len(known), len(values), _MAX_REMEMBERED_TEXTS):
+        # A piece stays in the processor's cache.
+        added = _SEPARATOR.join([*values[start : start + _MAX_REMEMBERED_TEXTS], ""])
+        crc = crc32(added.encode(errors="surrogatepass"), crc)
     if len(values) <= _MAX_REMEMBERED_TEXTS and len(added) <= _MAX_REMEMBERED_CHARACTERS:
         _recent_texts[id(values[0])] = values, crc
     for oldest in list(_recent_texts)[:-_MAX_REMEMBERED_LISTS]:

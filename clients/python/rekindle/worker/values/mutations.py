@@ -41,17 +41,20 @@ class _Group:
 
     def __init__(self, kind: Kind, objects: list[Any]) -> None:
         self.kind, self.objects = kind, objects
-        self._lengths, self.keys, self.items = self._read()
+        self._snapshots = kinds.snapshots(objects) if kind is kinds.ENCODED else []
+        self._lengths, self.keys, self.items = ([], [], []) if self._snapshots else self._read()
 
     def has_changed(self) -> bool:
-        if self.kind.write is None:
-            return False
+        if self.kind.write is None or self._snapshots:
+            return not all(map(kinds.matches, self.objects, self._snapshots))
         lengths, keys, items = self._read()
         is_same = lengths == self._lengths and keys == self.keys
         return not is_same or _common_prefix(self.items, items) < len(items)
 
     def contents(self) -> Iterator[tuple[int, list[Any]]]:
         """Yields the id of each object, with what `Kind.read` would have returned. A set is not yet in order."""
+        if self._snapshots:
+            return ((id(it), self.kind.read(copy)) for it, (copy, _) in zip(self.objects, self._snapshots))
         width = 2 if self.keys else 1
         items = chain.from_iterable(zip(self.keys, self.items)) if self.keys else iter(self.items)
         return ((id(it), list(islice(items, width * length))) for it, length in zip(self.objects, self._lengths))

@@ -11,6 +11,7 @@ from datetime import date
 from decimal import Decimal
 from importlib import import_module
 from typing import Any, Generic, TypeVar
+from unittest.mock import Mock
 
 import pydantic
 import pytest
@@ -115,6 +116,12 @@ def test_many_texts_come_back(odd: Any) -> None:
     assert (len(texts), texts[:2], texts[-1], type(texts[-1])) == (5001, ["", "a"], odd, type(odd))
 
 
+@pytest.mark.parametrize("odd", ["é", "a\0b", "\ud800"])
+def test_long_texts_come_back(odd: str) -> None:
+    messages = [Message(content=it) for it in ["a" * 1000] * ROWS + [odd]]
+    assert through_table(messages) == messages
+
+
 def test_a_class_may_gain_a_field(monkeypatch: pytest.MonkeyPatch) -> None:
     recorded = codecs.join(exact.encode([Line("a")] * ROWS, tables=True))
     monkeypatch.setattr(sys.modules[__name__], "Line", PricedLine)
@@ -144,6 +151,48 @@ def test_a_frame_that_an_earlier_release_has_digested_is_changed_again(monkeypat
     assert changes[0].after == kinds.outline([kinds.digest([first])]) != kinds.outline(kinds.ENCODED.read(first))
     change_records.repeat((frame, None, second := frame()), changes, False, {})
     assert second.equals(first)
+
+
+def large_frame() -> Any:
+    table = frame().assign(price=0.0, note=lambda it: it["sku"].astype(object), size="s").astype({"size": "category"})
+    return table.set_axis(table["sku"].array)
+
+
+@pytest.mark.parametrize("edit", [
+    "", "it.iloc[7, 0] = 'other'", "it.iloc[7, 1] = -0.0", "it.iloc[7, 2] = [1]", "it['note'].array[7] = 'other'", "it['more'] = 1",
+    "it['size'] = it['size'].cat.add_categories('m')", "it['note'] = it['note'].astype('string')", "it.attrs['unit'] = 'kg'",
+    "it.index.name = 'key'", "it.columns.name = 'field'", "it.index = it.index[::-1]", "del it['note']",
+    "it.iloc[7, 0] = 'SKU-7'.lower()",
+])
+def test_the_copy_of_a_frame_gives_the_same_changes_as_its_encoding(edit: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def changes(is_encoded: bool) -> list[Any]:
+        with monkeypatch.context() as patch:
+            patch.setattr(exact, "repeatable_state", counter := Mock(wraps=exact.repeatable_state))
+            watch = mutations.watch((frame, None, table := large_frame()), [], frame)
+        assert counter.called == is_encoded
+        exec(edit, {"it": table})
+        return [change[:4] for change in watch.changes(False)]
+
+    with_copy = changes(is_encoded=False)
+    monkeypatch.setattr("rekindle.codecs.custom.pandas_exact._COPIED_CELLS", ())
+    assert with_copy == changes(is_encoded=True)
+    assert bool(with_copy) == (edit != "" and "SKU" not in edit)
+
+
+@pytest.mark.parametrize("index", [["price"], ["size"], ["size", "sku"], "times"])
+def test_the_copy_of_a_frame_has_its_encoding(index: Any) -> None:
+    table = large_frame()
+    table = table.set_axis(import_module("pandas").date_range("2027", periods=len(table), tz="UTC")) if index == "times" else table.set_index(index)
+    for value in (table, import_module("pandas").concat([table["note"]] * 2)):
+        assert mutations.Watch((value,), {}).contents()[id(value)] == kinds.ENCODED.read(value)
+
+
+def test_a_change_inside_a_cell_of_a_large_frame_is_repeated() -> None:
+    first, second = (frame().assign(tags=[[] for _ in range(5000)]) for _ in range(2))
+    watch = mutations.watch((frame, None, first), [], frame)
+    first.iloc[7, 1].append("new")
+    change_records.repeat((frame, None, second), watch.changes(False), False, {})
+    assert second.iloc[7, 1] == ["new"]
 
 
 def test_a_replay_repeats_the_changes_to_long_lists_and_a_frame() -> None:
