@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import AsyncGenerator, Generator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Generator, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
@@ -50,11 +50,11 @@ async def _call(attempts: Attempts, method: str, request: Any) -> Any:
             await asyncio.sleep(attempts.failed(failure))
 
 
-async def _pages(router: Router, request: pb.AppListRequest) -> AsyncGenerator[SessionInfo, None]:
+async def _pages(router: Router, method: str, request: Any, read: Callable[[Any], Iterable[T]]) -> AsyncGenerator[T, None]:
     while True:
-        page = await _call(Attempts(router), "List", request)
-        for session in messages.listed(request, page):
-            yield session
+        page = await _call(Attempts(router), method, request)
+        for item in read(page):
+            yield item
         if not page.next_page_token:
             return
         request.page_token = page.next_page_token
@@ -190,7 +190,7 @@ class AsyncClient(Erasing, _BaseClient):
         request = messages.listing(app, status, labels, since, until, page_size, orphaned, ended_since, ended_until)
         request.version = "" if version is None else str(version)
         request.roots = roots
-        return self._pages(self._router, request)
+        return self._pages(self._router, "List", request, lambda page: messages.listed(request, page))
 
     async def set_limit(
         self,
@@ -217,7 +217,7 @@ class AsyncClient(Erasing, _BaseClient):
     @property
     def schedules(self) -> AsyncSchedules:
         """Sets, lists, pauses and deletes schedules."""
-        return AsyncSchedules(self._router, _call)
+        return AsyncSchedules(self._router, _call, self._pages)
 
     async def close(self) -> None:
         """Closes the connections. Sessions continue."""
@@ -225,8 +225,8 @@ class AsyncClient(Erasing, _BaseClient):
             await channel.close()
 
     @staticmethod
-    def _pages(router: Router, request: pb.AppListRequest) -> Items[SessionInfo]:
-        return Items(_pages(router, request))
+    def _pages(router: Router, method: str, request: Any, read: Callable[[Any], Iterable[T]]) -> Items[T]:
+        return Items(_pages(router, method, request, read))
 
     @staticmethod
     def _handle(router: Router, id: str, annotation: Any, created: bool) -> AsyncHandle:

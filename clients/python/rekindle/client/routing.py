@@ -7,7 +7,6 @@ import contextvars
 import math
 import random
 import threading
-import time
 from collections.abc import Callable
 from typing import Any
 
@@ -16,7 +15,7 @@ import grpc
 from ..codecs.limits import LOGGED_BYTES, VALUE_BYTES
 from ..errors import Timeout, Unavailable, UsageError
 from ..worker.steps import current_attempt
-from ..worker.transport.places import Place
+from ..worker.transport.real_time import monotonic
 from . import apps_pb2, greenlets, rejections
 from .batching import Batcher
 from .settings import Settings
@@ -184,34 +183,8 @@ class Router:
         return _Channel(self._api.secure_channel(endpoint, self.settings.tls, _OPTIONS), self._batch_refused_at)
 
 
-class _Attempt:
-    """A block that gets the gRPC method and its options. A generator would cost several times as much."""
-
-    def __init__(self, router: Router, endpoint: str, name: str, timeout: float | None, place: Place | None) -> None:
-        self._router = router
-        self._endpoint = endpoint
-        self._name = name
-        self._timeout = timeout
-        self._place = place
-
-    def retire_channel(self) -> None:
-        """Gives up the connection that this attempt has used."""
-        self._router.retire(self._endpoint, self._channel)
-
-    def __enter__(self) -> tuple[Any, dict[str, Any]]:
-        self._channel = self._router.reserve(self._endpoint, self._name == "Batch")
-        if self._place is not None:
-            self._place.vacate()
-        return self._channel.method(self._name), {"timeout": self._timeout, "metadata": self._router.settings.metadata}
-
-    def __exit__(self, *_exception: object) -> None:
-        self._router.release(self._channel, self._name == "Batch")
-        if self._place is not None:
-            self._place.occupy()
-
-
 class Attempts:
-    """The attempts of one call.
+    """The attempts of one call. Each is a block that gets the gRPC method and its options.
 
     A call fails when the cluster has been unreachable for the client's timeout. A call that `waits` for a session has
     no other limit; if it has a `timeout` of its own, only that applies. Meanwhile the calling step frees its place under
@@ -224,42 +197,51 @@ class Attempts:
         self._place = None if step is None else step.place
         self._waits = waits
         self._timeout = timeout
-        self._started = time.monotonic()
+        self._started = monotonic()
         self._deadline = self._started + (router.settings.timeout if timeout is None else timeout)
         self._failures = 0
         self._endpoint = router.endpoint
-        self._attempt: _Attempt | None = None
         self._blames_channel = False
 
-    def next(self, name: str, request: Any = None) -> _Attempt:
-        """Returns the next attempt."""
+    def next(self, name: str, request: Any = None) -> Attempts:
+        """Prepares the next attempt."""
         if self._blames_channel:
             self._retire_channel()
-        self._endpoint, self._started = self.router.endpoint, time.monotonic()
+        self._endpoint, self._started = self.router.endpoint, monotonic()
         remaining = max(self._deadline - self._started, 0.001)
-        limit: float | None = remaining
+        self._name = name
+        self._limit: float | None = remaining
         if self._waits and self._timeout is None:
-            limit = None
+            self._limit = None
         elif not self._waits and not _may_be_large(name, request):
-            limit = min(remaining, _ATTEMPT_TIMEOUT)
-        self._attempt = _Attempt(self.router, self._endpoint, name, limit, self._place)
-        return self._attempt
+            self._limit = min(remaining, _ATTEMPT_TIMEOUT)
+        return self
+
+    def __enter__(self) -> tuple[Any, dict[str, Any]]:
+        self._channel = self.router.reserve(self._endpoint, self._name == "Batch")
+        if self._place is not None:
+            self._place.vacate()
+        return self._channel.method(self._name), {"timeout": self._limit, "metadata": self.router.settings.metadata}
+
+    def __exit__(self, *_exception: object) -> None:
+        self.router.release(self._channel, self._name == "Batch")
+        if self._place is not None:
+            self._place.occupy()
 
     def _retire_channel(self) -> None:
         """Follows the backoff, so that many failing calls do not open a connection each."""
-        if self._attempt is not None:
-            self._attempt.retire_channel()
+        self.router.retire(self._endpoint, self._channel)
         self._blames_channel = False
 
     def progressed(self) -> None:
         """Notes that the cluster was reachable just now."""
         self._failures = 0
         if self._timeout is None:
-            self._deadline = time.monotonic() + self.router.settings.timeout
+            self._deadline = monotonic() + self.router.settings.timeout
 
     def ended(self) -> None:
         """Notes that an attempt has ended without a reply. A long wait shows that the cluster was reachable."""
-        if self._waits and time.monotonic() - self._started > _ATTEMPT_TIMEOUT / 2:
+        if self._waits and monotonic() - self._started > _ATTEMPT_TIMEOUT / 2:
             self.progressed()
 
     def failed(self, failure: grpc.RpcError) -> float:
@@ -269,7 +251,7 @@ class Attempts:
             raise rejection.error() from None
         if not rejection.never_connected:
             self.ended()
-        remaining = self._deadline - time.monotonic()
+        remaining = self._deadline - monotonic()
         if self._timeout is not None and (remaining <= 0 or rejection.deadline_exceeded):
             cause = "" if rejection.deadline_exceeded else f"; the last attempt failed: {rejection.message}"
             raise Timeout(f"the session did not finish within {self._timeout:g} s{cause}") from None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import warnings
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Literal
@@ -57,9 +57,10 @@ class BaseSchedules:
     _frames = 1
     """The stack frames that a method takes."""
 
-    def __init__(self, router: Router, call: Callable[[Attempts, str, Any], Awaitable[Any]]) -> None:
+    def __init__(self, router: Router, call: Callable[[Attempts, str, Any], Awaitable[Any]], pages: Callable[..., Any]) -> None:
         self._router = router
         self._call = call
+        self._pages = pages
 
     async def _control(self, action: pb.ScheduleAction, app: App | Workflow | str, name: str) -> pb.AppScheduleReply:
         request = pb.AppScheduleRequest(request_id=os.urandom(16), app=messages._app_name(app), schedule=_name(name), action=action)
@@ -135,19 +136,9 @@ class AsyncSchedules(BaseSchedules):
     def list(self, app: App | Workflow | str | None = None, *, labels: Mapping[str, object] | None = None) -> Items[ScheduleInfo]:
         """Yields the schedules that have all the labels, by app and name. Pages are fetched on demand."""
         name = None if app is None else messages._app_name(app)
-        return self._pages(pb.ListSchedulesRequest(app=name, labels=messages._labels(labels), limit=_PAGE_SIZE))
-
-    def _pages(self, request: pb.ListSchedulesRequest) -> Items[ScheduleInfo]:
-        async def schedules() -> AsyncGenerator[ScheduleInfo, None]:
-            while True:
-                page = await self._call(Attempts(self._router), "ListSchedules", request)
-                for schedule in page.schedules:
-                    yield info(schedule)
-                if not page.next_page_token:
-                    return
-                request.page_token = page.next_page_token
-
-        return Items(schedules())
+        request = pb.ListSchedulesRequest(app=name, labels=messages._labels(labels), limit=_PAGE_SIZE)
+        items: Items[ScheduleInfo] = self._pages(self._router, "ListSchedules", request, lambda page: map(info, page.schedules))
+        return items
 
     async def pause(self, app: App | Workflow | str, name: str) -> None:
         """Stops a schedule's ticks until `resume`. Raises `InvalidRequest` if it does not exist."""

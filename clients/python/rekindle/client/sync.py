@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, overload
 
 import grpc
@@ -13,12 +13,10 @@ import grpc
 from ..app import App
 from ..durations import Duration
 from ..signatures import Input, MapFunction, RequestOptions, Result, StartOptions, WithInput, WithoutInput
-from . import apps_pb2 as pb
-from . import feeds, messages, schedules
+from . import feeds, schedules
 from .aio import AsyncClient, AsyncHandle
 from .base import _BaseClient, _BaseHandle
 from .items import Items
-from .models import SessionInfo
 from .routing import Attempts, Router
 
 if TYPE_CHECKING:
@@ -43,10 +41,10 @@ async def _call_inline(attempts: Attempts, method: str, request: Any) -> Any:
     return _call(attempts, method, request)
 
 
-def _pages(router: Router, request: pb.AppListRequest) -> Iterator[SessionInfo]:
+def _pages(router: Router, method: str, request: Any, read: Callable[[Any], Iterable[T]]) -> Iterator[T]:
     while True:
-        page = _call(Attempts(router), "List", request)
-        yield from messages.listed(request, page)
+        page = _call(Attempts(router), method, request)
+        yield from read(page)
         if not page.next_page_token:
             return
         request.page_token = page.next_page_token
@@ -172,14 +170,6 @@ class Schedules(schedules.BaseSchedules):
     trigger = _blocking(schedules.AsyncSchedules.trigger)
     delete = _blocking(schedules.AsyncSchedules.delete)
 
-    def _pages(self, request: pb.ListSchedulesRequest) -> Iterator[schedules.ScheduleInfo]:
-        while True:
-            page = _call(Attempts(self._router), "ListSchedules", request)
-            yield from map(schedules.info, page.schedules)
-            if not page.next_page_token:
-                return
-            request.page_token = page.next_page_token
-
 
 class Client(_BaseClient):
     """Starts and finds sessions. It is thread-safe, connects on first use, and retries across changes of leader.
@@ -227,7 +217,7 @@ class Client(_BaseClient):
     @property
     def schedules(self) -> Schedules:
         """Sets, lists, pauses and deletes schedules."""
-        return Schedules(self._router, _call_inline)
+        return Schedules(self._router, _call_inline, _pages)
 
     def close(self) -> None:
         """Closes the connections. Sessions continue."""
