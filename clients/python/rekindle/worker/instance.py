@@ -212,15 +212,11 @@ class Instance:
                     "session with `--accept-changes`, which continues without the change"
                 )
             run.tasks.notify()
-        elif kind == "cancel":
-            # A restored role may not have seen an abandoned timer fire, and `cancel` carries no time.
+        elif kind in ("cancel", "stop"):
+            # A restored role may not have seen an abandoned timer fire, and these frames carry no time.
             run.now_ms = max(run.now_ms, run.start["now"])
             run.recorded.note_cancel()
-            self._cancel(header.get("reason") or "the session was cancelled")
-        elif kind == "stop":
-            run.now_ms = max(run.now_ms, run.start["now"])
-            run.recorded.note_cancel()
-            self._begin_stop(header.get("reason") or "the session was cancelled")
+            (self._cancel if kind == "cancel" else self._begin_stop)(header.get("reason") or "the session was cancelled")
         elif kind == "spread" and (stop := self._cancellation or self._stop) is not None:
             stop.spread()
             run.tasks.notify()
@@ -294,7 +290,7 @@ class Instance:
             raise
         except BaseException as error:
             if not self.link.is_aborted:
-                self._fail(error)
+                self._leave(self._send_failure(error))
         finally:
             self.run.progress.close()
 
@@ -409,16 +405,8 @@ class Instance:
         return role
 
     async def _call_role(self, input: Body, checkpoint: tuple[str, Body] | None) -> Encoded:
-        role = self._role()
-        self.run.role = role
-        self.run.progress.is_restored = checkpoint is not None
-        self.run.progress.source = role.source
-        self._prepare_matching(role)
-        restored = self._restore(checkpoint) if checkpoint is not None or self._adopted else None
-        upgrade.follow(self.run)
-        nested_limits.note_start(self.run)
-        self._watch_hash_order(role)
-        decoding.note_types(self.run)
+        role = self.run.role = self._role()
+        restored = self._prepare(checkpoint)
         if self.run.start.get("undo") == "only" or self._never_starts():
             self._start_span()
             return _NO_VALUE
@@ -455,19 +443,24 @@ class Instance:
         except PayloadError as error:
             raise TerminalError(f"the result of role `{role.name}` cannot be saved: {error}") from None
 
-    def _prepare_matching(self, role: Role) -> None:
+    def _prepare(self, checkpoint: tuple[str, Body] | None) -> Any:
+        """Sets the rules by which a replay is compared, and returns `ctx.restored`."""
         run, on_change = self.run, self._app.on_change or self._host.app.on_change
+        run.progress.is_restored = checkpoint is not None
+        run.progress.source = run.role.source
+        run.progress.code = f"{run.start['ledger']['matching'].get('build', '')}/{run.resources.code}"
         run.pauses_on_change = (on_change or editions.implied_on_change(run.held_edition)) == "pause"
         packages.record(run)
-        run.progress.code = f"{run.start['ledger']['matching'].get('build', '')}/{run.resources.code}"
         if run.signs and run.resources.code:
             self.link.write(f'{{"type":"memo","key":"code","value":"{run.resources.code}"}}')
-
-    def _watch_hash_order(self, role: Role) -> None:
-        run, on_change = self.run, self._app.on_change or self._host.app.on_change
+        restored = self._restore(checkpoint) if checkpoint is not None or self._adopted else None
+        upgrade.follow(run)
+        nested_limits.note_start(run)
         has_lenient_records = run.rules is editions.EARLIER and on_change is None
         if run.resources.lease is not None and (has_lenient_records or run.has_unsigned):
-            hash_order.watch(run.tasks, role)
+            hash_order.watch(run.tasks, run.role)
+        decoding.note_types(run)
+        return restored
 
     def _never_starts(self) -> bool:
         """Whether the session stops before the role's function has ever been called."""
@@ -513,11 +506,12 @@ class Instance:
         if self._host.on_exception is not None:
             self._host.on_exception(self, error)
 
-    def _fail(self, error: BaseException) -> None:
+    def _send_failure(self, error: BaseException) -> str:
         self._report(error)
-        header = _failed(error)
+        traceback = masked(failures.format_traceback(error))
+        header = json.dumps({"type": "failed", "error": masked(summary(error)), "traceback": traceback})
         self.link.write(header)
-        self._leave(header)
+        return header
 
     def _diverge(self, cause: str) -> None:
         """Stops a replay that would differ from the recorded run, in a way that the role cannot catch."""
@@ -526,10 +520,7 @@ class Instance:
         self._abort(is_abandoned=True, failure=header)
 
     def _crash(self, error: BaseException) -> None:
-        self._report(error)
-        header = _failed(error)
-        self.link.write(header)
-        self._abort(is_abandoned=False, failure=header)
+        self._abort(is_abandoned=False, failure=self._send_failure(error))
 
     def _leave(self, failure: str | None = None) -> None:
         if self.link.holdback is not None:
@@ -610,8 +601,3 @@ class Instance:
             await stragglers.wait(self.steps.attempts.stragglers, self._has_crashed)
         self.link.write('{"type":"aborted"}', always=True)
         self._leave(failure)
-
-
-def _failed(error: BaseException) -> str:
-    traceback = masked(failures.format_traceback(error))
-    return json.dumps({"type": "failed", "error": masked(summary(error)), "traceback": traceback})

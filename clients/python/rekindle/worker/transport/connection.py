@@ -110,22 +110,9 @@ class Connection:
 
     def _flush(self) -> None:
         self._flush_scheduled = False
-        if not self._batch:
-            return
-        if self._unsent:
+        if self._batch:
             self._close_batch()
-        else:
-            data = b"".join(self._batch)
-            self._batch.clear()
-            self._batch_deadline = real_time.monotonic() + _MAX_BATCH_SECONDS
-            try:
-                sent = self._transmit(data)
-            except OSError:
-                sent = 0
-            if sent == len(data):
-                return
-            self._unsent.append(memoryview(data)[sent:])
-        self._drain()
+            self._drain()
 
     def _close_batch(self) -> None:
         self._unsent.append(memoryview(b"".join(self._batch)))

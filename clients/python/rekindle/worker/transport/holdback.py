@@ -29,7 +29,9 @@ class Holdback:
         self._write = write
         self._loop = asyncio.get_running_loop()
         self._remaining = 0
-        self._has_failure = self._is_failure_recent = False
+        self._has_failure = False
+        self.follows_failure = False
+        """The exception of a task is on its way through the role."""
         self._last_before_cancellation: int | None = None
 
     def add(self, request: int | None, header: str, parts: Sequence[Part]) -> None:
@@ -40,13 +42,8 @@ class Holdback:
 
     def note_failure(self) -> None:
         """Notes that a task has raised."""
-        self._has_failure = self._is_failure_recent = True
+        self._has_failure = self.follows_failure = True
         self._wait()
-
-    @property
-    def follows_failure(self) -> bool:
-        """Whether the exception of a task is on its way through the role."""
-        return self._is_failure_recent
 
     def note_cancellation(self, last_request: int) -> None:
         """Notes that a task was cancelled."""
@@ -99,5 +96,5 @@ class Holdback:
         if self._remaining:
             self._loop.call_soon(self._count_down)
         else:
-            self._last_before_cancellation, self._is_failure_recent = None, False
+            self._last_before_cancellation, self.follows_failure = None, False
             self.flush()

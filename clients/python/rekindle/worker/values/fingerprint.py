@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Mapping
 from functools import partial
 from hashlib import blake2b
@@ -11,6 +10,7 @@ from typing import Any
 
 from ...codecs import exact
 from ...errors import PayloadError
+from .residents import closure
 
 _SHOWN_CHARACTERS = 60
 
@@ -31,11 +31,7 @@ def captured(function: Callable[..., Any]) -> list[Any]:
         function = function.func
     if not isinstance(function, FunctionType) or "<" not in function.__qualname__:
         return []
-    values = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
-    for cell in function.__closure__ or ():
-        with contextlib.suppress(ValueError):
-            values.append(cell.cell_contents)
-    return values
+    return [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values(), *(value for _, value in closure(function))]
 
 
 def _describe(value: Any) -> str:
