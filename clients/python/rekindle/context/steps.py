@@ -124,7 +124,9 @@ class Steps(Base):
         limit_field, readonly, is_untracked, hedge = "", False, False, False
         post = silence = hold = None
         is_declared, varies = flow.DECORATED in kwargs, kwargs.pop(flow.VARIES, ())
-        if kwargs:
+        if len(kwargs) == 1 and is_declared and not kwargs[flow.DECORATED]:
+            kwargs.clear()
+        elif kwargs:
             readonly, is_untracked = kwargs.pop(flow.READONLY, False), kwargs.pop(flow.UNTRACKED, False)
             post, silence = kwargs.pop(flow.POST, None), flow.take_heartbeat_timeout(fn, kwargs)
             hedge, hold = flow.take_hedge(fn, kwargs), kwargs.pop(flow.HOLD, None)

@@ -42,9 +42,9 @@ class WorkerLoop(SelectorLoop):
         self._warned: WeakSet[RoleRun] = WeakSet()
 
     def set_debug(self, enabled: bool) -> None:
-        """`call_soon` reads the mode without a call."""
+        """Each future and callback asks for the mode, so no Python frame answers."""
         super().set_debug(enabled)
-        self.is_debugging = enabled
+        vars(self)["get_debug"] = bool(enabled).__bool__
 
     def call_at(
         self, when: float, callback: Callable[[Unpack[Ts]], object], *args: Unpack[Ts], context: Context | None = None

@@ -76,6 +76,8 @@ def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: A
         # Release 0.6 refused 3.0 for an `int`. A role that has refused such a message does so until its session ends.
         annotated.convert_without_whole_floats(document, annotation, body)
     found = shapes.find(document, value, annotation)
+    if what == INPUT and not found and enums.classes(annotation) == ():
+        return value
     is_complete = _is_complete(run)
     is_older = not is_complete and _was_decoded(run, what)
     for shape in sorted(found):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import lru_cache, partial
 from types import FrameType
 from typing import TYPE_CHECKING, Any
@@ -21,15 +21,6 @@ _EVENTS = _ASYNCIO + "events.py"
 _RUNTIME = (PACKAGE_DIRECTORY, _ASYNCIO, os.path.join(os.path.dirname(os.path.dirname(asyncio.__file__)), "random.py"))
 
 
-def app_frames() -> Iterator[FrameType]:
-    """The frames of the running task or callback outside this package and asyncio, innermost first."""
-    frame: FrameType | None = sys._getframe(1)
-    while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
-        if not file.startswith((PACKAGE_DIRECTORY, _ASYNCIO)):
-            yield frame
-        frame = frame.f_back
-
-
 def caller() -> str | None:
     """The innermost line of the app, such as `app.py:12`."""
     frame = calling_frame()
@@ -38,7 +29,7 @@ def caller() -> str | None:
 
 def calling_frame() -> FrameType | None:
     """The innermost frame of the app. None if a call of the context is a task of its own."""
-    # Every step comes here, and a loop is faster than `app_frames`. The direct caller is in this package.
+    # The direct caller is in this package.
     frame: FrameType | None = sys._getframe(2)
     while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
         if not file.startswith((PACKAGE_DIRECTORY, _ASYNCIO)):
@@ -77,6 +68,8 @@ def site(outermost: FrameType | None = None, innermost: FrameType | None = None)
 
 def site_in_role(main: Any, innermost: FrameType | None = None) -> Site:
     """Like `site`. A call in another task follows the frames in which the role's coroutine waits."""
+    if innermost is getattr(main, "cr_frame", None) and innermost is not None:
+        return ((innermost.f_code.co_filename, innermost.f_code.co_name, innermost.f_lineno),)
     return site(main.cr_frame, innermost) if getattr(main, "cr_running", False) else _suspended(main) + site()
 
 

@@ -167,9 +167,9 @@ def identity(call: Call, signature: dict[str, Any] | None) -> str:
     return blake2b(text, digest_size=12).hexdigest()
 
 
-def retry_identity(call: Call, signature: dict[str, Any]) -> str | None:
-    """The digest by which the agent recognises the retry of a step in doubt, if the signature omits something."""
-    if call.readonly or call.is_untracked or call.varies == ALL or not ("opaque" in signature or "varies" in signature):
+def retry_identity(call: Call) -> str | None:
+    """The digest by which the agent recognises the retry of a step in doubt whose signature omits something."""
+    if call.readonly or call.is_untracked or call.varies == ALL:
         return None
     from .requests import Request
 

@@ -354,7 +354,9 @@ class Step:
 
     def _ledger_fields(self) -> str:
         call, run = self.call, self.call.run
-        fields = self._signature + swaps.fields(call) + ',"readonly":true' * call.readonly
+        fields = self._signature + (swaps.fields(call) if run.tasks.is_unordered or run.tasks.has_hash_order else "")
+        if call.readonly:
+            fields += ',"readonly":true'
         if run.recorded.is_replaying and call.place is not None:
             fields += f',"place":{quote(call.place)}'
         if call.post is not None:
@@ -365,9 +367,9 @@ class Step:
             fields += ',"marker":true'
         if call.compensation is not None and (intent := intents.describe(call)):
             fields += f',"intent":{intent}'
-        if self._signed and (identity := signatures.retry_identity(call, self._signed)):
+        if (signed := self._signed) and ("opaque" in signed or "varies" in signed) and (identity := signatures.retry_identity(call)):
             fields += f',"identity":"{identity}"'
-        if self._signed and (adjacent := signatures.adjacent_digests(call)):
+        if signed and (adjacent := signatures.adjacent_digests(call)):
             fields += f',"adjacent":{adjacent}'
         if (failed := self._table.failed_calls.get(call.name)) and failed.has_objects_of(call):
             fields += f',"reuses":{quote(failed.key)}'

@@ -39,7 +39,7 @@ class Wait(NamedTuple):
 
 def call_soon(loop: Any, callback: Callable[..., object], *args: Any, context: Context | None = None) -> asyncio.Handle:
     """The loop's method of this name, without its nested calls. Every wake-up of a task passes through it."""
-    if loop.is_debugging or loop._closed:
+    if loop._debug or loop._closed:
         return asyncio.BaseEventLoop.call_soon(loop, callback, *args, context=context)
     handle = asyncio.Handle(callback, args, loop, context)
     loop._ready.append(handle)

@@ -45,7 +45,7 @@ def cheapest(calls, marks):
     return min((calls[start:end] for start, end in itertools.pairwise(marks)), key=len)
 
 
-@pytest.mark.parametrize(("step", "limit"), [(in_thread, 175), (on_loop, 175)], ids=["def", "async"])
+@pytest.mark.parametrize(("step", "limit"), [(in_thread, 167), (on_loop, 167)], ids=["def", "async"])
 def test_a_step_stays_within_its_calls(cluster, calls, step, limit):
     app, marks = rekindle.App(f"calls-{step.__name__}"), []
 
