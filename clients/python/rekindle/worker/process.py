@@ -67,7 +67,6 @@ def _inherited_socket() -> socket.socket:
         raise UsageError(
             "only an agent can start a worker: use `rekindle run FILE` or `rekindle deploy FILE`"
         ) from None
-    null = os.open(os.devnull, os.O_RDONLY)
-    os.dup2(null, inherited)
-    os.close(null)
+    with open(os.devnull, "rb", buffering=0) as null:
+        os.dup2(null.fileno(), inherited)
     return stream

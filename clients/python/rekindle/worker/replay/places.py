@@ -58,7 +58,7 @@ def site(outermost: FrameType | None = None, innermost: FrameType | None = None)
     frames = []
     frame: FrameType | None = innermost or sys._getframe(2)
     while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
-        if not _is_runtime(file):
+        if not file.startswith(_RUNTIME):
             frames.append((file, frame.f_code.co_name, frame.f_lineno))
         if frame is outermost:
             break
@@ -73,15 +73,10 @@ def site_in_role(main: Any, innermost: FrameType | None = None) -> Site:
     return site(main.cr_frame, innermost) if getattr(main, "cr_running", False) else _suspended(main) + site()
 
 
-@lru_cache(maxsize=4096)
-def _is_runtime(file: str) -> bool:
-    return file.startswith(_RUNTIME)
-
-
 def _suspended(coroutine: Any) -> Site:
     frames = []
     while (frame := getattr(coroutine, "cr_frame", None)) is not None and not coroutine.cr_running:
-        if not _is_runtime(file := frame.f_code.co_filename):
+        if not (file := frame.f_code.co_filename).startswith(_RUNTIME):
             frames.append((file, frame.f_code.co_name, frame.f_lineno))
         coroutine = coroutine.cr_await
     return tuple(frames)

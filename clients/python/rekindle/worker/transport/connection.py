@@ -78,9 +78,8 @@ class Connection:
         self._batch.clear()
         self._unsent.clear()
         # The event loop's epoll set is shared with the parent, so the descriptor is replaced and not unregistered.
-        null = os.open(os.devnull, os.O_RDWR)
-        os.dup2(null, self._socket.fileno(), inheritable=False)
-        os.close(null)
+        with open(os.devnull, "r+b", buffering=0) as null:
+            os.dup2(null.fileno(), self._socket.fileno(), inheritable=False)
 
     def write(self, instance: int, header: str, parts: Sequence[Part] = ()) -> None:
         """Queues a frame. The caller may change the memory of `parts` afterwards."""

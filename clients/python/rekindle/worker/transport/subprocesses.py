@@ -41,13 +41,19 @@ def _in_thread(body: Callable[[], object]) -> None:
     threading.Thread(target=body, name="rekindle-subprocess", daemon=True).start()
 
 
-class _Transport(asyncio.SubprocessTransport):
+class _Closable(asyncio.BaseTransport):
+    _is_closing = False
+
+    def is_closing(self) -> bool:
+        return self._is_closing
+
+
+class _Transport(_Closable, asyncio.SubprocessTransport):
     def __init__(self, loop: asyncio.AbstractEventLoop, protocol: asyncio.SubprocessProtocol, process: subprocess.Popen[bytes]) -> None:
         super().__init__({"subprocess": process})
         self.loop, self.protocol = loop, protocol
         self._process = process
         self._returncode: int | None = None
-        self._is_closing = False
         self._exited = asyncio.Event()
         files = enumerate((process.stdin, process.stdout, process.stderr))
         self._pipes = {fd: _Input(self, file) if fd == _STDIN else _Output(self, file, fd) for fd, file in files if file}
@@ -71,9 +77,6 @@ class _Transport(asyncio.SubprocessTransport):
 
     def kill(self) -> None:
         self._process.kill()
-
-    def is_closing(self) -> bool:
-        return self._is_closing
 
     def close(self) -> None:
         self._is_closing = True
@@ -104,13 +107,13 @@ class _Transport(asyncio.SubprocessTransport):
         return self._returncode
 
 
-class _Output(asyncio.ReadTransport):
+class _Output(_Closable, asyncio.ReadTransport):
     """Reads one chunk at a time, so that the protocol can pause it."""
 
     def __init__(self, owner: _Transport, file: IO[bytes], fd: int) -> None:
         super().__init__()
         self._owner, self._file, self._fd = owner, file, fd
-        self._is_paused = self._is_closing = False
+        self._is_paused = False
         self._may_read = threading.Event()
         _in_thread(self._read)
 
@@ -121,9 +124,6 @@ class _Output(asyncio.ReadTransport):
         if self._is_paused:
             self._is_paused = False
             self._may_read.set()
-
-    def is_closing(self) -> bool:
-        return self._is_closing
 
     def close(self) -> None:
         self._is_closing = True
@@ -144,7 +144,7 @@ class _Output(asyncio.ReadTransport):
             self._may_read.set()
 
 
-class _Input(asyncio.WriteTransport):
+class _Input(_Closable, asyncio.WriteTransport):
     """The protocol is paused while anything is unwritten."""
 
     def __init__(self, owner: _Transport, file: IO[bytes]) -> None:
@@ -152,7 +152,6 @@ class _Input(asyncio.WriteTransport):
         self._owner, self._file = owner, file
         self._chunks: queue.SimpleQueue[bytes] = queue.SimpleQueue()
         self._unwritten_bytes = 0
-        self._is_closing = False
         _in_thread(self._write)
 
     def write(self, data: Any) -> None:
@@ -169,9 +168,6 @@ class _Input(asyncio.WriteTransport):
 
     def can_write_eof(self) -> bool:
         return True
-
-    def is_closing(self) -> bool:
-        return self._is_closing
 
     def close(self) -> None:
         self._is_closing = True
