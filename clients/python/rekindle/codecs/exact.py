@@ -100,14 +100,12 @@ def is_json(items: Iterable[Any]) -> bool:
     """Whether `_walk` would only copy these values."""
     for item in items:
         cls = type(item)
-        if cls is str or cls is bool or item is None:
+        if cls is str or (cls is int and item.bit_length() <= 64) or cls is bool or item is None:
             continue
-        if cls is int:
-            is_plain = item.bit_length() <= 64
-        elif cls is dict:
+        if cls is dict:
             is_plain = TAG not in item and _TEXT.issuperset(map(type, item)) and is_json(item.values())
         else:
-            is_plain = is_json(item) if cls is list else cls is float and isfinite(item)
+            is_plain = (not item or is_json(item)) if cls is list else cls is float and isfinite(item)
         if not is_plain:
             return False
     return True

@@ -22,6 +22,7 @@ from collections.abc import Callable, MutableMapping
 from functools import lru_cache, partial
 from hashlib import blake2b
 from itertools import islice
+from json.encoder import encode_basestring_ascii as quote
 from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
@@ -47,7 +48,8 @@ _ABSENT = object()
 _DATE, _DURATION = "@date", "@duration"
 _CONSTANTS = "constants of the lambda"
 """An optional entry, because the records of releases up to 0.8 lack it."""
-dump = encoder(sort_keys=False)
+_USUAL_KEYS = frozenset(("version", "arguments", "code", "pauses"))
+_dump = encoder(sort_keys=False)
 
 unknown_varies: MutableMapping[Callable[..., Any], tuple[list[str], list[str]]] = WeakKeyDictionary()
 """For `rekindle check`: the names in a step's `varies` that are not among its parameters, and those parameters."""
@@ -156,6 +158,15 @@ def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, Any]:
     elif digests.is_opaque and run.tasks.is_concurrent:
         signature |= _order(call, opaque_calls)
     return signature
+
+
+def dump(signature: dict[str, Any]) -> str:
+    """Returns its JSON. Formatting a usual one takes a third of the encoder's time."""
+    if not _USUAL_KEYS.issuperset(signature):
+        return _dump(signature)
+    entries = [f"[{quote(name)},{value},{'true' if is_optional else 'false'}]" for name, value, is_optional in signature["arguments"]]
+    rest = (f',"code":{signature["code"]}' if "code" in signature else "") + (',"pauses":true' if "pauses" in signature else "")
+    return f'{{"version":"{signature["version"]}","arguments":[{",".join(entries)}]{rest}}}'
 
 
 def identity(call: Call, signature: dict[str, Any] | None) -> str:

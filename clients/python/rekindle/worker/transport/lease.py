@@ -21,7 +21,7 @@ _MARGIN_FRACTION = 0.2
 
 # `time.monotonic` stops while the machine is suspended, except on Windows.
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
-now: Callable[[], float] = real_time.monotonic if _CLOCK is None else partial(real_time.original(time.clock_gettime), _CLOCK)
+now: Callable[[], float] = real_time.monotonic if _CLOCK is None else partial(real_time.unhooked.clock_gettime, _CLOCK)
 
 
 class Fence:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
+from importlib.util import module_from_spec
 from types import BuiltinFunctionType
 from typing import Any, TypeVar, cast
 
@@ -15,5 +17,7 @@ def original(function: F) -> F:
     return cast(F, call.__get__(function)) if isinstance(function, BuiltinFunctionType) else function
 
 
-monotonic = original(time.monotonic)
-unix = original(time.time)
+unhooked: Any = module_from_spec(cast(Any, time.__spec__))
+"""A second instance of `time`. Its functions are other objects, and faster than those of `original`."""
+monotonic: Callable[[], float] = unhooked.monotonic
+unix: Callable[[], float] = unhooked.time

@@ -39,11 +39,13 @@ def are_small(items: Iterable[Any]) -> bool:
         cls = type(value)
         if cls is str:
             characters += len(value)
+        elif cls is int and value.bit_length() <= 64:
+            continue
         elif cls is dict or cls is list or cls is tuple:
             if len(pending) + len(value) > _MAX_SMALL_ITEMS or (cls is dict and not TEXT.issuperset(map(type, value))):
                 return False
             pending += value.values() if cls is dict else value
-        elif not ((cls is int and value.bit_length() <= 64) or value is None or cls is bool or cls is float):
+        elif not (value is None or cls is bool or cls is float):
             return False
     return characters <= _MAX_SMALL_CHARACTERS
 

@@ -27,7 +27,7 @@ import rekindle
 from rekindle import testing
 from rekindle.codecs import exact
 from rekindle.worker.host import Host
-from rekindle.worker.replay.sources import clock
+from rekindle.worker.replay.sources import clock, interception
 from rekindle.worker.transport import real_time
 
 HOUR = 3600
@@ -136,6 +136,11 @@ def test_a_replay_gets_the_values_of_the_first_run(make: Make, source: str) -> N
     first = session.play()
     assert first[0] != first[1]
     assert session.play() == first
+
+
+def test_the_clocks_of_the_sdk_are_not_intercepted() -> None:
+    interception.install()
+    assert type(real_time.unhooked.monotonic) is type(len) is not type(time.monotonic)
 
 
 def test_the_first_run_gets_the_real_time(make: Make) -> None:
