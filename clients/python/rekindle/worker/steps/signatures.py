@@ -22,6 +22,7 @@ from collections.abc import Callable, MutableMapping
 from functools import lru_cache, partial
 from hashlib import blake2b
 from itertools import islice
+from json.encoder import encode_basestring_ascii as quote
 from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
@@ -47,7 +48,8 @@ _ABSENT = object()
 _DATE, _DURATION = "@date", "@duration"
 _CONSTANTS = "constants of the lambda"
 """An optional entry, because the records of releases up to 0.8 lack it."""
-dump = encoder(sort_keys=False)
+_USUAL_KEYS = frozenset(("version", "arguments", "code", "pauses"))
+_dump = encoder(sort_keys=False)
 
 unknown_varies: MutableMapping[Callable[..., Any], tuple[list[str], list[str]]] = WeakKeyDictionary()
 """For `rekindle check`: the names in a step's `varies` that are not among its parameters, and those parameters."""
@@ -158,6 +160,15 @@ def of_step(call: Call, opaque_calls: dict[str, OpaqueCall]) -> dict[str, Any]:
     return signature
 
 
+def dump(signature: dict[str, Any]) -> str:
+    """Returns its JSON. Formatting a usual one takes a third of the encoder's time."""
+    if not _USUAL_KEYS.issuperset(signature):
+        return _dump(signature)
+    entries = [f"[{quote(name)},{value},{'true' if is_optional else 'false'}]" for name, value, is_optional in signature["arguments"]]
+    rest = (f',"code":{signature["code"]}' if "code" in signature else "") + (',"pauses":true' if "pauses" in signature else "")
+    return f'{{"version":"{signature["version"]}","arguments":[{",".join(entries)}]{rest}}}'
+
+
 def identity(call: Call, signature: dict[str, Any] | None) -> str:
     """The digest by which the agent recognises a call after a rollback, if it has no `requests.Request`."""
     run = call.run
@@ -167,9 +178,9 @@ def identity(call: Call, signature: dict[str, Any] | None) -> str:
     return blake2b(text, digest_size=12).hexdigest()
 
 
-def retry_identity(call: Call, signature: dict[str, Any]) -> str | None:
-    """The digest by which the agent recognises the retry of a step in doubt, if the signature omits something."""
-    if call.readonly or call.is_untracked or call.varies == ALL or not ("opaque" in signature or "varies" in signature):
+def retry_identity(call: Call) -> str | None:
+    """The digest by which the agent recognises the retry of a step in doubt whose signature omits something."""
+    if call.readonly or call.is_untracked or call.varies == ALL:
         return None
     from .requests import Request
 

@@ -78,9 +78,8 @@ class Connection:
         self._batch.clear()
         self._unsent.clear()
         # The event loop's epoll set is shared with the parent, so the descriptor is replaced and not unregistered.
-        null = os.open(os.devnull, os.O_RDWR)
-        os.dup2(null, self._socket.fileno(), inheritable=False)
-        os.close(null)
+        with open(os.devnull, "r+b", buffering=0) as null:
+            os.dup2(null.fileno(), self._socket.fileno(), inheritable=False)
 
     def write(self, instance: int, header: str, parts: Sequence[Part] = ()) -> None:
         """Queues a frame. The caller may change the memory of `parts` afterwards."""
@@ -110,22 +109,9 @@ class Connection:
 
     def _flush(self) -> None:
         self._flush_scheduled = False
-        if not self._batch:
-            return
-        if self._unsent:
+        if self._batch:
             self._close_batch()
-        else:
-            data = b"".join(self._batch)
-            self._batch.clear()
-            self._batch_deadline = real_time.monotonic() + _MAX_BATCH_SECONDS
-            try:
-                sent = self._transmit(data)
-            except OSError:
-                sent = 0
-            if sent == len(data):
-                return
-            self._unsent.append(memoryview(data)[sent:])
-        self._drain()
+            self._drain()
 
     def _close_batch(self) -> None:
         self._unsent.append(memoryview(b"".join(self._batch)))

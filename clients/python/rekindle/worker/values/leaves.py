@@ -39,11 +39,13 @@ def are_small(items: Iterable[Any]) -> bool:
         cls = type(value)
         if cls is str:
             characters += len(value)
+        elif cls is int and value.bit_length() <= 64:
+            continue
         elif cls is dict or cls is list or cls is tuple:
             if len(pending) + len(value) > _MAX_SMALL_ITEMS or (cls is dict and not TEXT.issuperset(map(type, value))):
                 return False
             pending += value.values() if cls is dict else value
-        elif not ((cls is int and value.bit_length() <= 64) or value is None or cls is bool or cls is float):
+        elif not (value is None or cls is bool or cls is float):
             return False
     return characters <= _MAX_SMALL_CHARACTERS
 
@@ -81,8 +83,11 @@ def _texts(values: list[str]) -> list[object]:
     known, crc = _recent_texts.pop(id(values[0]), ([], 0))
     if values[: len(known)] != known:
         known, crc = [], 0
-    added = _SEPARATOR.join([*values[len(known) :], ""])
-    crc = crc32(added.encode(errors="surrogatepass"), crc)
+    added = ""
+    for start in range(len(known), len(values), _MAX_REMEMBERED_TEXTS):
+        # A piece stays in the processor's cache.
+        added = _SEPARATOR.join([*values[start : start + _MAX_REMEMBERED_TEXTS], ""])
+        crc = crc32(added.encode(errors="surrogatepass"), crc)
     if len(values) <= _MAX_REMEMBERED_TEXTS and len(added) <= _MAX_REMEMBERED_CHARACTERS:
         _recent_texts[id(values[0])] = values, crc
     for oldest in list(_recent_texts)[:-_MAX_REMEMBERED_LISTS]:
