@@ -18,6 +18,7 @@ use super::zones::{Zone, Zones};
 const CATCH_UP_MS: u64 = 60_000;
 /// One day in seconds. A zone's offset changes at most once per day, and by at most a day.
 const DAY: i64 = 86_400;
+const WEEKDAYS: [&str; 7] = ["MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN"];
 
 pub(crate) struct Times {
     cron: Cron,
@@ -48,6 +49,9 @@ impl Times {
             ));
         }
         let times = Times::parse(&schedule, &mut Zones::default())?;
+        if let Some(problem) = misreading(cron) {
+            return Err(format!("schedule `{name}`: `{cron}` {problem}"));
+        }
         if times.first_from(0).is_none() {
             return Err(format!("schedule `{name}`: `{cron}` matches no date\nhint: the day comes before the month"));
         }
@@ -116,6 +120,19 @@ pub(crate) fn warning(schedule: &Schedule) -> Option<String> {
              hint: write the weekday as `+{weekday}` to require both, or replace `*` by a range to keep this meaning"
         )
     })
+}
+
+/// Finds what the parser accepts, but reads differently than its author.
+fn misreading(cron: &str) -> Option<&'static str> {
+    let fields: Vec<&str> = cron.split_whitespace().collect();
+    let (time, date) = fields.split_at_checked(if fields.len() > 5 { 3 } else { 2 })?;
+    let has_weekday = |field: &&str| WEEKDAYS.iter().any(|day| field.to_ascii_uppercase().contains(day));
+    if time.iter().chain(date.iter().take(2)).any(has_weekday) {
+        return Some("has a weekday in the place of another field\nhint: write a list with commas, such as `MON,WED`");
+    }
+    let steps = |field: &str| field.split(',').filter_map(|item| item.split_once('/')?.1.parse::<u32>().ok()).max();
+    let is_too_long = time.iter().rev().zip([24, 60, 60]).any(|(field, range)| steps(field) > Some(range));
+    is_too_long.then_some("has a step that is longer than its field, which starts again each minute, hour or day\nhint: list the times, in several schedules if necessary")
 }
 
 fn expression(text: &str) -> &str {
@@ -217,6 +234,16 @@ mod tests {
                     assert!(times(&spaced, "UTC").is_err(), "seed {seed}: {spaced}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_misplaced_weekday_and_a_step_beyond_its_field_are_refused() {
+        for (cron, cause) in [("0 9 * * MON WED", "weekday"), ("*/90 * * * *", "step"), ("0 0 */36 * * *", "step")] {
+            assert!(times(cron, "UTC").is_err_and(|error| error.contains(cause)), "{cron}");
+        }
+        for cron in ["0 9 * mar mon,wed", "0 0 9 * * SUN", "*/60 */24 * * *", "@daily"] {
+            assert!(times(cron, "UTC").is_ok(), "{cron}");
         }
     }
 
