@@ -39,6 +39,7 @@ fn url_encoded(body: &[u8], encoding: &'static Encoding) -> Result<Fields, Strin
         let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes);
         text.map(String::from).ok_or_else(|| format!("a field of the form is not {}", encoding.name()))
     };
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     let pairs = body.trim_ascii().split(|byte| *byte == b'&').filter(|pair| !pair.is_empty());
     let pairs = pairs.map(|pair| pair.splitn(2, |byte| *byte == b'='));
     pairs.map(|mut pair| Ok((text(pair.next())?, text(pair.next())?))).collect()
@@ -71,8 +72,10 @@ mod tests {
         fn both_kinds_of_form_are_read_back(sent in prop::collection::vec(("[a-zé;]{1,5}", "[ -~é\r\n]{0,9}"), 1..4)) {
             let escaped = |text| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string().replace("%20", "+");
             let pairs: Vec<_> = sent.iter().map(|(name, value)| format!("{}={}", escaped(name), escaped(value))).collect();
-            let read = fields("application/x-www-form-urlencoded", &pairs.join("&").into());
-            prop_assert_eq!(read, Some(Ok(sent.clone())));
+            for mark in ["", "\u{feff}"] {
+                let read = fields("application/x-www-form-urlencoded", &format!("{mark}{}", pairs.join("&")).into());
+                prop_assert_eq!(read, Some(Ok(sent.clone())));
+            }
 
             let head = "--boundary\r\nContent-Disposition: form-data";
             let parts: String = sent.iter().map(|(name, value)| format!("{head}; name=\"{name}\"\r\n\r\n{value}\r\n")).collect();
