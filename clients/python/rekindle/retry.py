@@ -47,7 +47,12 @@ def _from_header(text: str) -> Duration | datetime:
         date = parsedate_to_datetime(text)
         return date.replace(tzinfo=date.tzinfo or timezone.utc)
     with contextlib.suppress(ValueError):
+        if (date := datetime.fromisoformat(text.replace("Z", "+00:00"))).tzinfo:
+            return date
+    with contextlib.suppress(ValueError):
         number = max(map(float, text.split(", "))) if text.strip() else _EMPTY_HEADER_SECONDS
+        if number >= _MIN_UNIX_TIME * 1000:
+            number /= 1000
         return number - time.time() if number >= _MIN_UNIX_TIME else number
     return text
 

@@ -6,15 +6,17 @@ import { unixMs } from "./real-time.js";
 export type ErrorClass = abstract new (...parameters: never[]) => Error;
 
 const EMPTY_HEADER_MS = 1000;
-/** Some providers send a Unix time. As a delay, it would be more than thirty years. */
+/** Some providers send a Unix time, in seconds or milliseconds. As a delay, it would be more than thirty years. */
 const MIN_UNIX_TIME = 1e9;
 
 /** `fetch` joins the values of a repeated header with commas. A date without a zone is in the form of `asctime`, which means GMT. */
 function fromHeader(text: string): Duration | Date {
   if (text.trim() === "") return EMPTY_HEADER_MS;
+  if (/^\d{4}-.*T.*(Z|[-+]\d\d:\d\d)$/.test(text)) return new Date(text);
   if (text.includes(":")) return new Date(text.includes(" GMT") ? text.slice(0, text.indexOf(" GMT") + 4) : `${text} GMT`);
   const seconds = Math.max(...text.split(", ").map(Number));
   if (Number.isNaN(seconds)) return text;
+  if (seconds >= MIN_UNIX_TIME * 1000) return new Date(seconds);
   return seconds >= MIN_UNIX_TIME ? new Date(seconds * 1000) : Math.max(seconds, 0) * 1000;
 }
 

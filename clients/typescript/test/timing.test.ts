@@ -40,8 +40,8 @@ test("a step sees the nearest timeout", async () => {
 
 test("a Retry-After header gives a delay, also if it is negative, empty, repeated or a past time", () => {
   assert.deepEqual(["-1", " -0.5 ", "2"].map((header) => new RetryAfter(header).retryAfterMs), [0, 0, 2000]);
-  const odd = ["", "30, 90", "Sun Nov  6 08:49:37 1994", "1700000000"];
-  assert.deepEqual(odd.map((header) => new RetryAfter(header).retryAfterMs), [1000, 90000, 0, 0]);
+  const odd = ["", "30, 90", "Sun Nov  6 08:49:37 1994", "1700000000", "1700000000000", "2023-11-14T22:13:20Z"];
+  assert.deepEqual(odd.map((header) => new RetryAfter(header).retryAfterMs), [1000, 90000, 0, 0, 0, 0]);
   assert.throws(() => new RetryAfter("-soon"), /not a duration/);
 });
 

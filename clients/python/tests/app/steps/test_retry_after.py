@@ -1,6 +1,7 @@
 """The delays that `RetryAfter` accepts. The conformance suite covers the retries."""
 
 import sys
+import time
 from datetime import datetime, timedelta, timezone
 from email.utils import format_datetime
 
@@ -41,3 +42,8 @@ def test_the_longest_delay_of_a_task_group_counts_unless_an_error_is_terminal():
 @pytest.mark.parametrize(("header", "seconds"), [("-1", 0), ("", 1), ("30, 90", 90), ("Sun Nov  6 08:49:37 1994", 0), ("1700000000", 0)])
 def test_any_header_that_providers_send_gives_a_delay(header, seconds):
     assert rekindle.RetryAfter(header).retry_after == seconds
+
+
+@pytest.mark.parametrize("header", ["4102444800", "4102444800000", "2100-01-01T00:00:00Z"])
+def test_a_time_in_seconds_milliseconds_or_iso_format_is_the_same_moment(header):
+    assert rekindle.RetryAfter(header).retry_after == pytest.approx(4102444800 - time.time(), abs=3600)
