@@ -96,3 +96,12 @@ def test_a_request_for_which_no_buffer_can_be_had_gets_an_error(tmp_path):
             channel.unary_unary("/rekindle.v1.Applications/Start")(request.SerializeToString(), timeout=TIMEOUT)
         assert "no memory" in caught.value.details()
         assert node.start(1).json()["result"] == MIB
+
+
+def test_an_erasure_of_more_sessions_than_the_memory_allows_is_refused(tmp_path):
+    with Node(tmp_path) as node, node.client() as client:
+        node.limit(512)
+        until(lambda: node.metrics(1)["rekindle_unfinished_limit_bytes"] == 32 * MIB)
+        with pytest.raises(rekindle.InvalidRequest, match="erase them in parts"):
+            client.erase(ids=[f"order-{number:030}" for number in range(750_000)], dry_run=True)
+        assert not client.erase(labels={"customer": "none"}, dry_run=True).sessions

@@ -34,6 +34,10 @@ pub(super) struct Receipt {
 }
 
 impl Receipt {
+    pub(super) fn len(&self) -> usize {
+        self.sessions.len()
+    }
+
     /// Keeps what a later erasure adds to.
     pub(super) fn continuing(earlier: Option<v1::AppErasure>) -> Self {
         let earlier = earlier.unwrap_or_default();

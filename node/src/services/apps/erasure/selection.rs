@@ -14,12 +14,27 @@ use super::family::{self, Family};
 use super::receipt::Receipt;
 use crate::services::cluster::ClusterService;
 
+/// The memory that an erasure takes for each session, with its summary.
+const SESSION_BYTES: u64 = 1 << 10;
+
 /// Exactly one of the fields is set.
 pub(super) struct Selection {
     pub(super) ids: BTreeSet<String>,
     pub(super) labels: BTreeMap<String, String>,
     /// The receipt of an erasure that a restore has undone.
     pub(super) restored: Option<Receipt>,
+}
+
+/// An erasure may take as much memory as the unfinished sessions.
+fn check_count(cluster: &ClusterService, sessions: usize) -> Result<(), RequestError> {
+    let limit = cluster.capacity.unfinished_limit_bytes() / SESSION_BYTES;
+    if sessions as u64 <= limit {
+        return Ok(());
+    }
+    Err(RequestError::invalid(format!(
+        "nothing was erased, because it selects {sessions} sessions, and the leader's memory limit allows {limit}\n\
+         hint: erase them in parts, each with its own receipt, or give the nodes more memory"
+    )))
 }
 
 impl Selection {
@@ -48,6 +63,8 @@ impl Selection {
         continued: &Receipt,
     ) -> Result<(Family, bool), RequestError> {
         let mut ids = candidates::labelled(cluster, &self.labels).await?;
+        let listed = self.restored.iter().chain([continued]).map(Receipt::len).max().unwrap_or(0);
+        check_count(cluster, ids.len().max(self.ids.len()).max(listed))?;
         ids.extend(self.ids.iter().cloned());
         let mut wanted = continued.ids();
         wanted.extend(ids.iter().cloned());
