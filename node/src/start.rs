@@ -68,7 +68,7 @@ use crate::services::reflection;
 use crate::services::relay::Relay;
 use crate::services::replies::Reviewed;
 use crate::services::server::{ServerSecurity, ServerTask, serve};
-use crate::state::capacity::Capacity;
+use crate::state::capacity::{Capacity, snapshot_space};
 use crate::state::hub::Hub;
 use crate::state::metrics::MeasuredDisk;
 use crate::state::replica::Replica;
@@ -208,7 +208,14 @@ where
     let tasks = TaskTracker::new();
     if let Some(free_space) = free_space {
         let capacity = capacity.clone();
-        let note_free = move |bytes| capacity.set_free_bytes(bytes);
+        let replica = Arc::clone(&replica);
+        let note_free = move |bytes| {
+            capacity.set_free_bytes(bytes);
+            let state = replica.state();
+            let lacks_disk = capacity.lacks_disk(&state);
+            replica.apps().lacks_disk.send_if_modified(|known| std::mem::replace(known, lacks_disk) != lacks_disk);
+            snapshot_space(state.app_index().bytes())
+        };
         let watching = free_space::watch(free_space, limits, reserve, Arc::new(space_tx), note_free);
         tasks.spawn(stop.clone().run_until_cancelled_owned(watching));
     }

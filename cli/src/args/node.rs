@@ -81,7 +81,7 @@ pub(crate) struct NodeStart {
     /// Highest feature level that this node offers; a limit on one node keeps the whole cluster from exceeding it
     #[arg(long, value_name = "LEVEL", value_parser = level)]
     pub(crate) highest_level: Option<u32>,
-    /// Reject new work when free disk space falls below this size, such as 1GiB; by default 1/16 of the disk, at most 128MiB
+    /// Reject new work when free disk space falls below this size, such as 1GiB; by default 1/8 of the disk, at most 512MiB
     #[arg(long, value_name = "SIZE", value_parser = rekindle_files::parse_size)]
     pub(crate) keep_free: Option<u64>,
     /// Duration of an agent's lease; if it expires without renewal, the agent's roles count as failed

@@ -24,7 +24,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_statemachine::apps::command::{Action, AppCommand};
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{NodeId, RequestId};
+use rekindle_statemachine::ids::{NodeId, RequestId, SessionId};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
@@ -52,16 +52,16 @@ use crate::storage::free_space::Space;
 /// admission queue.
 const COMMANDS_PER_WEIGHT: usize = 3;
 
+/// The session and the action of a command that controls one.
+pub(crate) fn control(command: &Command) -> Option<(&SessionId, Action)> {
+    let Command::App(command) = command else { return None };
+    let command = if let AppCommand::Operate(_, operation) = command { operation } else { command };
+    if let AppCommand::Control { id, action, .. } = command { Some((id, *action)) } else { None }
+}
+
 /// Whether a node accepts the command although its disk is nearly full.
 fn frees_space(command: &Command) -> bool {
-    fn removes(command: &AppCommand) -> bool {
-        match command {
-            AppCommand::Operate(_, command) => removes(command),
-            AppCommand::Control { action: Action::Terminate | Action::Delete, .. } => true,
-            _ => false,
-        }
-    }
-    matches!(command, Command::App(command) if removes(command))
+    matches!(control(command), Some((_, Action::Terminate | Action::Delete)))
 }
 
 /// A handle to Raft. Cheap to clone.

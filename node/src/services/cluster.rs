@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use rekindle_proto::convert::request::Prepared;
 use rekindle_proto::status::RequestError;
 use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::command::Action;
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::ids::RequestId;
 use rekindle_statemachine::shared::Shared;
@@ -31,7 +32,7 @@ use crate::leases::Leases;
 use crate::membership::feature_level::Levels;
 use crate::membership::members::Members;
 use crate::membership::participation::ClusterIdentity;
-use crate::raft::consensus::Consensus;
+use crate::raft::consensus::{Consensus, control};
 use crate::state::capacity::Capacity;
 use crate::state::hub::Hub;
 use crate::state::replica::Replica;
@@ -110,6 +111,12 @@ impl ClusterService {
         id: Option<RequestId>,
         command: Command,
     ) -> Result<Reply, RequestError> {
+        if let Some((session, Action::Terminate)) = control(&command) {
+            let state = self.replica.state();
+            if let Some(session) = state.apps().find(session) {
+                self.capacity.claim_for_termination(&state, session.memory() + session.offloaded_bytes())?;
+            }
+        }
         let answers = self.consensus.submit_queued(&caller.queue_key(), ADMISSION_TIMEOUT, vec![(id, command)]).await?;
         answers.await.pop().unwrap_or_else(|| Err(stopping()))
     }

@@ -37,6 +37,8 @@ pub(crate) struct AppHub {
     pub(crate) streams: StreamBuffers,
     pub(crate) stores: Stores,
     pub(crate) rollouts: Rollouts,
+    /// Whether this node's disk lacks the margin for new sessions.
+    pub(crate) lacks_disk: watch::Sender<bool>,
     /// The sessions for which a client has stopped waiting while this leader had no quorum.
     pub(crate) abandoned_waits: Mutex<BTreeSet<Generation>>,
 }

@@ -1,11 +1,14 @@
 //! Decides whether this node has the disk space and memory for more sessions. As the leader, it rejects new sessions at these limits, so
 //! that its other sessions keep the space to finish.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
+use rekindle_proto::status::RequestError;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::limits::LIVE_BYTES;
+
+use crate::runtime::lock;
 
 /// The most that the default budget allows while the history's index is in the state, where it must fit in a snapshot.
 const IN_STATE_BYTES: u64 = 16 << 30;
@@ -18,6 +21,8 @@ const RESERVED_MEMORY_BYTES: u64 = 512 << 20;
 const MEMORY_DIVISOR: u64 = 4;
 /// Sessions that were loaded to run may take this fraction of the limit for all unfinished ones.
 const WAKE_DIVISOR: u64 = 6;
+/// Ending a session may write this many times its size: its record in the history, to the write-ahead log and then to a table.
+const ENDING_FACTOR: u64 = 4;
 
 /// Clones share the measurements.
 #[derive(Clone, Debug)]
@@ -29,6 +34,8 @@ pub(crate) struct Capacity {
     /// The free space below which the node accepts no writes at all.
     keep_free_bytes: u64,
     free_bytes: Arc<AtomicU64>,
+    /// The space that terminations have claimed since the last measurement, and before it. A measurement may precede their writes.
+    claimed_bytes: Arc<Mutex<[u64; 2]>>,
     memory_bytes: Arc<AtomicU64>,
 }
 
@@ -58,10 +65,10 @@ impl Shortage {
     pub(crate) fn hint(self) -> &'static str {
         match self {
             Shortage::Budget { .. } => {
-                "delete finished sessions with `rekindle session delete --app APP`, end waiting ones, or raise `--history-budget` on the nodes"
+                "delete finished sessions with `rekindle session delete --app APP`, after ending waiting ones if necessary, or raise `--history-budget` on the nodes"
             }
             Shortage::Disk { .. } => {
-                "delete finished sessions with `rekindle session delete --app APP`, end waiting ones, or free space on the nodes' disks"
+                "delete finished sessions with `rekindle session delete --app APP`, after ending waiting ones if necessary, or free space on the nodes' disks"
             }
             Shortage::Memory { .. } => "end unfinished sessions, or give the nodes more memory",
         }
@@ -72,11 +79,47 @@ impl Capacity {
     /// Free space and memory count as unlimited until they are measured.
     pub(crate) fn new(configured_budget: Option<u64>, disk_bytes: u64, keep_free_bytes: u64) -> Self {
         let unlimited = || Arc::new(AtomicU64::new(u64::MAX));
-        Capacity { configured_budget, disk_bytes, keep_free_bytes, free_bytes: unlimited(), memory_bytes: unlimited() }
+        Capacity {
+            configured_budget,
+            disk_bytes,
+            keep_free_bytes,
+            free_bytes: unlimited(),
+            claimed_bytes: Arc::default(),
+            memory_bytes: unlimited(),
+        }
     }
 
     pub(crate) fn set_free_bytes(&self, bytes: u64) {
+        let mut claimed = lock(&self.claimed_bytes);
+        *claimed = [0, claimed[0]];
         self.free_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Claims the space for terminating a session of this size. Enough remains for its deletion, and for the snapshot and the compactions that
+    /// then free its space.
+    pub(crate) fn claim_for_termination(&self, state: &StateMachine, session_bytes: u64) -> Result<(), RequestError> {
+        let has_finished = state.apps().history().count() > 0;
+        self.claim(session_bytes, stored_bytes(state), state.app_index().bytes(), has_finished)
+    }
+
+    fn claim(&self, session_bytes: u64, stored: u64, used: u64, has_finished: bool) -> Result<(), RequestError> {
+        let mut claimed = lock(&self.claimed_bytes);
+        let earlier: u64 = claimed.iter().sum();
+        // Only a session that nothing else can precede may take the disk close to its critical limit.
+        let quarters = if has_finished || earlier > 0 { 3 } else { 2 };
+        let bytes = session_bytes.saturating_mul(ENDING_FACTOR);
+        let free = self.free_bytes.load(Ordering::Relaxed).saturating_sub(earlier);
+        let needed = (self.keep_free_bytes / 4 * quarters).saturating_add(snapshot_space(used) + bytes);
+        if free < needed {
+            return Err(RequestError::DiskFull { free, needed });
+        }
+        // A follower may have less space than the leader, and must have measured it before the next terminations arrive.
+        let margin = self.needed_bytes(stored, used);
+        if earlier > 0 && free < margin && earlier + bytes > self.keep_free_bytes / 4 {
+            return Err(RequestError::DiskFull { free, needed: margin });
+        }
+        claimed[0] += bytes;
+        Ok(())
     }
 
     pub(crate) fn set_memory_bytes(&self, bytes: u64) {
@@ -110,9 +153,18 @@ impl Capacity {
         self.shortage_at(stored_bytes(state), self.budget_bytes(state), state.app_index().bytes())
     }
 
+    pub(crate) fn lacks_disk(&self, state: &StateMachine) -> bool {
+        self.free_bytes.load(Ordering::Relaxed) < self.needed_bytes(stored_bytes(state), state.app_index().bytes())
+    }
+
+    /// The free space that new sessions need.
+    fn needed_bytes(&self, stored: u64, used: u64) -> u64 {
+        self.keep_free_bytes.saturating_add(snapshot_space(used) + stored.saturating_mul(2).min(MAX_MARGIN_BYTES))
+    }
+
     fn shortage_at(&self, stored: u64, budget: u64, used: u64) -> Option<Shortage> {
         let free = self.free_bytes.load(Ordering::Relaxed);
-        let needed = self.keep_free_bytes.saturating_add(stored.saturating_mul(2).min(MAX_MARGIN_BYTES));
+        let needed = self.needed_bytes(stored, used);
         let limit = self.unfinished_limit_bytes();
         if stored >= budget {
             Some(Shortage::Budget { stored, budget })
@@ -123,6 +175,11 @@ impl Capacity {
             (used >= limit).then_some(Shortage::Memory { used, limit })
         }
     }
+}
+
+/// The disk space for a snapshot of sessions that take this much memory.
+pub(crate) fn snapshot_space(memory_bytes: u64) -> u64 {
+    memory_bytes + memory_bytes / 2
 }
 
 /// The size of the finished sessions' records, and the estimated size of the unfinished sessions, before compression.
@@ -161,6 +218,18 @@ mod tests {
         assert_eq!(shortage(200 * MIB, MIB), None);
         assert_eq!(shortage(200 * MIB, 50 * MIB), Some(Shortage::Disk { free: 200 * MIB, needed: 228 * MIB }));
         assert_eq!(shortage(4 * GIB, 400 * GIB), None);
+    }
+
+    #[test]
+    fn terminations_wait_for_a_measurement_once_they_have_claimed_the_spare_space() {
+        let capacity = Capacity::new(None, GIB, 128 * MIB);
+        let admitted = |free, has_finished| {
+            capacity.set_free_bytes(free * MIB);
+            (0..100).filter(|_| capacity.claim(MIB, 0, 2 * MIB, has_finished).is_ok()).count()
+        };
+        assert_eq!([139, 139, 107, 102, 102].map(|free| admitted(free, true)), [8, 0, 2, 0, 0]);
+        assert_eq!([70, 71].map(|free| admitted(free, false)), [0, 1]);
+        assert_eq!(admitted(1_000, true), 100);
     }
 
     #[test]

@@ -56,13 +56,14 @@ pub(crate) struct Limits {
 impl Limits {
     /// Derives the limits for a disk of `total` bytes. `low` is the configured free space to keep, if any.
     pub(crate) fn of(total: u64, low: Option<u64>) -> Self {
-        let unit = (total / 32).clamp(MIB, 64 * MIB);
-        let low = low.unwrap_or(unit * 2);
+        let unit = (total / 64).clamp(MIB, 64 * MIB);
+        let low = low.unwrap_or(unit.max(2 * MIB) * 8);
         Limits {
             low,
             critical: low / 2,
-            reserve: unit,
-            write_buffer: (unit / 2).clamp(MIB, 32 * MIB),
+            reserve: (unit * 2).min(64 * MIB),
+            // A compaction copies about a dozen buffers, which must fit below the critical limit.
+            write_buffer: (total / 256).clamp(MIB / 2, 32 * MIB),
             write_ahead_log: unit * 4,
         }
     }
@@ -102,6 +103,11 @@ impl Space {
         }
     }
 
+    /// Whether a snapshot and a flush still fit, by which a node deletes its log. Another program may have left no space for them.
+    pub(crate) fn allows_flush(self) -> bool {
+        !matches!(self, Space::Critical { free, needed } if free < needed / 5)
+    }
+
     fn rank(self) -> u8 {
         match self {
             Space::Enough => 0,
@@ -111,13 +117,14 @@ impl Space {
     }
 }
 
-/// Polls free space while there are subscribers, publishes changes, and maintains the reserve. `note_free` gets each measurement.
+/// Polls free space while there are subscribers, publishes changes, and maintains the reserve. `note_free` gets each measurement,
+/// and returns the space for the next snapshot, which is kept free too: only a snapshot frees the log and the records of deleted sessions.
 pub(crate) async fn watch(
     source: Arc<dyn FreeSpace>,
     limits: Limits,
     reserve: Option<Arc<Reserve>>,
     space_tx: Arc<watch::Sender<Space>>,
-    note_free: impl Fn(u64),
+    note_free: impl Fn(u64) -> u64,
 ) {
     let mut reserved = false;
     loop {
@@ -127,8 +134,8 @@ pub(crate) async fn watch(
         match looked {
             Ok(Ok(volume)) => {
                 reserved = reserved || take(reserve.as_ref(), volume, limits);
-                change(&space_tx, volume.free, limits);
-                note_free(volume.free);
+                let low = limits.low.saturating_add(note_free(volume.free));
+                change(&space_tx, volume.free, Limits { low, ..limits });
             }
             Ok(Err(error)) => tracing::debug!(%error, "cannot determine the free disk space"),
             Err(_) => return,
@@ -177,11 +184,11 @@ mod tests {
     #[test]
     fn a_small_disk_has_small_limits() {
         let small = Limits::of(64 * MIB, None);
-        assert_eq!((small.low, small.critical, small.reserve), (4 * MIB, 2 * MIB, 2 * MIB));
+        assert_eq!((small.low, small.critical, small.reserve), (16 * MIB, 8 * MIB, 2 * MIB));
         // Three tables with two write buffers each, and the write-ahead log, fit beside the space that is kept free.
         assert!(small.write_buffer * 6 + small.write_ahead_log + small.low + small.reserve < 32 * MIB, "{small:?}");
         let large = Limits::of(1 << 40, None);
-        assert_eq!((large.low, large.write_buffer, large.write_ahead_log), (128 * MIB, 32 * MIB, 256 * MIB));
+        assert_eq!((large.low, large.write_buffer, large.write_ahead_log), (512 * MIB, 32 * MIB, 256 * MIB));
         assert_eq!(Limits::of(1 << 40, Some(10)).low, 10);
     }
 

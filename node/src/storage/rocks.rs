@@ -23,6 +23,7 @@ use super::free_space::Limits;
 use super::sync_mark::Mark;
 use super::writer::size;
 use super::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
+use crate::runtime::exit::is_full;
 use crate::runtime::memory;
 
 /// The number of `RocksDB` info log files that are kept.
@@ -37,6 +38,9 @@ const MIN_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a reader may keep a file that a compaction has replaced.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(5);
 const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a snapshot waits for the space that a compaction has borrowed.
+const SPACE_TIMEOUT: Duration = Duration::from_secs(10);
+const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The size of the block cache that all tables share. The kernel caches the files too.
 const CACHE_BYTES: usize = 16 << 20;
 const HISTORY_BUFFER_BYTES: u64 = 16 << 20;
@@ -303,10 +307,11 @@ fn family_options(table: Table, limits: Limits, cache: &Cache, is_compressed: bo
     options.set_write_buffer_size(usize::try_from(buffer).unwrap_or(usize::MAX));
     // Earlier releases lack LZ4, which is the default.
     options.set_compression_type(if is_compressed { DBCompressionType::Lz4 } else { DBCompressionType::None });
+    // A compaction allocates a whole file in advance, even if it keeps nothing. The default of 64 MiB would fill a small disk.
+    options.set_target_file_size_base(buffer);
     blocks.set_block_cache(cache);
     if table == Table::Meta {
         // An erasure rewrites the first level, and a file of each other level with those below it. The defaults are four times as large.
-        options.set_target_file_size_base(buffer);
         options.set_max_bytes_for_level_base(4 * buffer);
         // Otherwise a file with a few scattered keys lies above 25 others, and takes them all into its compaction.
         options.set_max_compaction_bytes(2 * buffer);
@@ -371,7 +376,14 @@ impl Disk for RocksDisk {
         self.db.flush_cf(family).map_err(io_error)?;
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
-        write_file(&path, pairs)?;
+        let begun = Instant::now();
+        while let Err(error) = write_file(&path, pairs) {
+            ignore_missing(fs::remove_file(&path))?;
+            if !is_full(&error) || begun.elapsed() > SPACE_TIMEOUT {
+                return Err(error);
+            }
+            std::thread::sleep(SPACE_POLL_INTERVAL);
+        }
         self.db.ingest_external_file_cf_opts(family, &options, vec![&path]).map_err(io_error)
     }
 

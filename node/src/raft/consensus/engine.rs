@@ -133,6 +133,7 @@ pub(crate) async fn start(
         snapshots,
         history: history.clone(),
         erased: replica.erased(),
+        lacks_disk: replica.apps().lacks_disk.subscribe(),
         scrubbed: scrubbed_tx,
     };
     let failure = tokio::spawn(watch_for_failure(raft.clone(), writer, config.timings, hang_tx));
@@ -171,7 +172,7 @@ pub(crate) async fn start(
 fn compactor(config: &NodeConfig, directory: Option<PathBuf>, space: watch::Receiver<Space>) -> Compactor {
     let has_free_space = move |bytes: u64| {
         let free = directory.as_deref().map_or(Ok(u64::MAX), |directory| volume(directory).map(|volume| volume.free));
-        !matches!(*space.borrow(), Space::Critical { .. }) && free.is_ok_and(|free| free / 2 >= bytes)
+        space.borrow().allows_flush() && free.is_ok_and(|free| free / 2 >= bytes)
     };
     Compactor::new(config.compaction, Box::new(has_free_space))
 }

@@ -50,7 +50,8 @@ impl HistoryStore {
 
     /// Deletes obsolete records, once `storing` has made the snapshot that has `apps` and ends at `index` durable. It finds them meanwhile.
     ///
-    /// A record stays for one more snapshot, so that a peer whose own copy is damaged can still fetch it. After an erasure, it does not.
+    /// A record stays for one more snapshot, so that a peer whose own copy is damaged can still fetch it. After an erasure or on a
+    /// full disk, it does not.
     pub(in crate::raft) async fn sweep(
         &self,
         apps: Apps,
@@ -59,7 +60,7 @@ impl HistoryStore {
     ) -> io::Result<()> {
         let mut earlier = self.sweeps.obsolete.lock().await;
         let erasure = apps.history().last_erasure();
-        let follows_erasure = erasure > *self.sweeps.erased.borrow();
+        let is_urgent = erasure > *self.sweeps.erased.borrow() || *self.replica.apps().lacks_disk.borrow();
         // Hold a writer handle: shutdown waits for all of them before it treats the database as closed.
         let held = (Arc::clone(&self.disk), self.writer.clone());
         let list = move || {
@@ -76,7 +77,7 @@ impl HistoryStore {
         stored?;
         let (obsolete, apps) = self.writer.damage.note(listed?)?;
         let (due, kept): (Vec<_>, _) =
-            obsolete.into_iter().partition(|key| follows_erasure || earlier.binary_search(key).is_ok());
+            obsolete.into_iter().partition(|key| is_urgent || earlier.binary_search(key).is_ok());
         *earlier = kept;
         for batch in due.chunks(DELETION_BATCH_SIZE) {
             let removed = run_blocking(|| self.of_removed_sessions(&apps, batch))?;

@@ -114,6 +114,11 @@ impl HistoryStore {
         self.add_residue(&mut *self.progress.lock().await, everything()).await
     }
 
+    pub(in crate::raft) async fn has_residue(&self) -> bool {
+        let residue = &self.progress.lock().await.residue;
+        !(residue.later.is_empty() && residue.scrubbing.is_empty())
+    }
+
     /// The ranges to rewrite. Those that are added from now on outlast [`HistoryStore::finish_scrub`].
     pub(in crate::raft) async fn begin_scrub(&self) -> Vec<Span> {
         let residue = &mut self.progress.lock().await.residue;

@@ -32,7 +32,7 @@ const REPLAY_BYTES: u64 = 32 << 20;
 /// Once this much of the offloaded records was loaded since the last snapshot, replaced records no longer wait for the next one.
 const OVERDUE_BYTES: u64 = 16 << 20;
 
-/// Whether the disk has free space for this many bytes.
+/// Whether this many bytes fit into half of the free disk space.
 pub(crate) type HasFreeSpace = Box<dyn Fn(u64) -> bool + Send + Sync>;
 
 /// Decides when to take a snapshot, from the entries that were applied.
@@ -152,6 +152,11 @@ impl Compactor {
     /// Whether a snapshot of about `size` bytes fits on the disk.
     pub(crate) fn has_space_for(&self, size: u64) -> bool {
         (self.has_free_space)(size.saturating_mul(2))
+    }
+
+    /// Whether the disk has this much free space, with nothing to spare.
+    pub(crate) fn has_just_enough(&self, bytes: u64) -> bool {
+        (self.has_free_space)(bytes / 2)
     }
 
     /// Records the start of a snapshot up to `index`. The previous one had `size` bytes.

@@ -8,6 +8,7 @@
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use rekindle_proto::payload::Format;
@@ -39,6 +40,7 @@ pub(crate) struct Snapshots {
     writer: Writer,
     /// Counts the stores that this process has completed in a row. It serializes them, and is deliberately held across `.await`.
     storing: Arc<Mutex<u64>>,
+    requested: Arc<AtomicU64>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +76,16 @@ impl Data {
 
 impl Snapshots {
     pub(crate) fn new(disk: Arc<dyn Disk>, writer: Writer) -> Self {
-        Snapshots { disk, writer, storing: Arc::default() }
+        Snapshots { disk, writer, storing: Arc::default(), requested: Arc::default() }
+    }
+
+    /// Makes a snapshot due for as long as the current one ends before `index`.
+    pub(super) fn request(&self, index: u64) {
+        self.requested.fetch_max(index, Ordering::Relaxed);
+    }
+
+    pub(super) fn requested(&self) -> u64 {
+        self.requested.load(Ordering::Relaxed)
     }
 
     /// Makes this the current snapshot, unless the current one is at least as new: every start reinstalls that one, and

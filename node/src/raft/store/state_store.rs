@@ -34,6 +34,7 @@ use crate::raft::records::Records;
 use crate::raft::types::endpoints;
 use crate::raft::types::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig};
 use crate::runtime::threads::{TimeSlice, run_blocking, run_blocking_if_large};
+use crate::state::capacity::snapshot_space;
 use crate::state::replica::Replica;
 
 /// The size of the entries that a restart reads at a time.
@@ -98,15 +99,14 @@ impl StateStore {
         corrupt(error)
     }
 
-    /// Whether the stored snapshot may hold erased values, and the disk has space for a new one.
+    /// Whether the stored snapshot may hold erased values or is older than requested, and the disk has space for a new one.
     fn must_replace_snapshot(&self) -> bool {
+        let last = || self.snapshots.current().ok().flatten().and_then(|snapshot| snapshot.meta.last_log_id);
+        let ends_before = |index| index > 0 && last().is_none_or(|last| last.index < index);
         let erased = self.replica.state().apps().history().last_erasure();
-        if erased == 0 {
-            return false;
-        }
-        let last = self.snapshots.current().ok().flatten().and_then(|snapshot| snapshot.meta.last_log_id);
-        last.is_none_or(|last| last.index < erased)
-            && self.snapshots.size().is_ok_and(|size| self.compactor.has_space_for(size))
+        let needed = snapshot_space(self.replica.state().app_index().bytes());
+        (ends_before(erased) && self.snapshots.size().is_ok_and(|size| self.compactor.has_space_for(size)))
+            || (ends_before(self.snapshots.requested()) && self.compactor.has_just_enough(needed))
     }
 
     /// Fails only for another release's format. Skipping the entry would make this replica diverge.

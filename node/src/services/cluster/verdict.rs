@@ -76,7 +76,9 @@ pub(super) fn verdict(node: &Observed, caller: Option<&Access>) -> v1::ClusterVe
         let directory = node.data_dir.display();
         let is_shown = caller.is_some_and(|it| !it.is_limited());
         let disk = if is_shown { format!("the disk of `{directory}`") } else { "that disk".to_owned() };
-        let hint = format!("free space on {disk}, or move the node with `rekindle cluster replace`");
+        let hint = format!(
+            "free space on {disk}, alternate `rekindle session terminate` and `session delete`, or move the node with `rekindle cluster replace`"
+        );
         problems.push(v1::ClusterProblem { outage: leads, ..warning("disk", text, &hint) });
     }
     if leads {

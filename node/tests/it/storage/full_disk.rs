@@ -28,7 +28,7 @@ impl FreeSpace for FakeFreeSpace {
 }
 
 /// The default on a large disk.
-const KEEP_FREE_BYTES: u64 = 128 << 20;
+const KEEP_FREE_BYTES: u64 = 512 << 20;
 
 fn is_full(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { reason, .. } if reason == DISK_FULL)
@@ -40,12 +40,17 @@ async fn a_filling_disk_rejects_new_sessions_first_and_lets_an_operator_remove_o
     let (node, client) = environment::start_in(Arc::clone(&free_space) as Arc<dyn FreeSpace>).await;
     deploy(&client).await;
     start(&client, "old").await.expect("there is space");
+    // They widen the margin beyond the space for a snapshot.
+    for id in (0..64).map(|number| format!("finished-{number}")) {
+        start(&client, &id).await.expect("there is space");
+        control(&client, &id, v1::AppAction::Terminate).await;
+    }
     let has_problem = async |code: &str| {
         let verdict = client.get_status(<_>::default()).await.ok()?.verdict?;
         verdict.problems.iter().any(|problem| problem.code == code).then_some(())
     };
 
-    free_space.0.store(KEEP_FREE_BYTES + 1, Ordering::Relaxed);
+    free_space.0.store(KEEP_FREE_BYTES + (8 << 10), Ordering::Relaxed);
     wait_until("the shortage", async || has_problem("history_full").await).await;
     assert!(start(&client, "new").await.is_err_and(|status| status.message().contains("free bytes")));
     control(&client, "old", v1::AppAction::Pause).await;
@@ -54,6 +59,11 @@ async fn a_filling_disk_rejects_new_sessions_first_and_lets_an_operator_remove_o
     wait_until("the full disk", async || has_problem("disk").await).await;
     control(&client, "old", v1::AppAction::Terminate).await;
     control(&client, "old", v1::AppAction::Delete).await;
+    wait_until("the log to be replaced by a snapshot", async || {
+        let status = client.get_status(<_>::default()).await.ok()?;
+        (status.snapshot_index >= status.applied_index).then_some(())
+    })
+    .await;
     node.shutdown().await;
 }
 
