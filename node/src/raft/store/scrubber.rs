@@ -59,25 +59,21 @@ impl Scrubber {
                 true = refusal => {}
             }
             let index = *self.erased.borrow();
-            let is_full = *space.borrow() != Space::Enough;
-            if is_full || index <= done {
-                let began = Instant::now();
-                if let Err(error) = self.reclaim(&mut reclaimed).await {
-                    tracing::warn!(%error, "cannot free the space of deleted sessions; will retry");
-                }
-                sleep(RETRY_DELAY.max(began.elapsed() * REST_FACTOR)).await;
-            }
-            if index <= done {
-                continue;
-            }
-            match self.scrub(index).await {
-                Ok(true) => _ = self.scrubbed.send_replace(index),
-                Ok(false) => sleep(RETRY_DELAY).await,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot remove erased values from the disk; will retry");
-                    sleep(RETRY_DELAY).await;
+            if index > done {
+                match self.scrub(index).await {
+                    Ok(true) => {
+                        self.scrubbed.send_replace(index);
+                        continue;
+                    }
+                    Ok(false) => {}
+                    Err(error) => tracing::warn!(%error, "cannot remove erased values from the disk; will retry"),
                 }
             }
+            let began = Instant::now();
+            if let Err(error) = self.reclaim(&mut reclaimed).await {
+                tracing::warn!(%error, "cannot free the space of deleted sessions; will retry");
+            }
+            sleep(RETRY_DELAY.max(began.elapsed() * REST_FACTOR)).await;
         }
     }
 
@@ -88,7 +84,9 @@ impl Scrubber {
         if done >= index {
             return Ok(true);
         }
-        self.purge_log(index).await?;
+        if !self.purge_log(index).await? {
+            return Ok(false);
+        }
         self.history.swept_erasures().wait_for(|swept| *swept >= index).await.map_err(io::Error::other)?;
         let has_space = *self.writer.space().borrow() == Space::Enough;
         if !has_space {
@@ -103,12 +101,13 @@ impl Scrubber {
         Ok(is_clean)
     }
 
-    /// Frees the space of the log, of replaced records and of deleted sessions, unless no entry has followed `reclaimed`. A node that accepts
+    /// If space is short, frees that of the log and of deleted records, unless no entry has followed `reclaimed`. A node that accepts
     /// no writes would take no snapshot, and its database would compact nothing.
     async fn reclaim(&self, reclaimed: &mut u64) -> io::Result<()> {
         let index = self.raft.metrics().borrow_watched().last_applied.map_or(0, |last| last.index);
         let space = || *self.writer.space().borrow();
-        if index <= *reclaimed || !space().allows_flush() {
+        let is_needed = *self.lacks_disk.borrow() || space() != Space::Enough;
+        if !is_needed || index <= *reclaimed || !space().allows_flush() {
             return Ok(());
         }
         self.history.flush().await?;
@@ -117,15 +116,19 @@ impl Scrubber {
         }
         self.snapshots.request(index);
         // The records of finished sessions can go even if no snapshot fits.
-        let is_purged = timeout(PURGE_TIMEOUT, self.purge_log(index)).await.ok().transpose()?.is_some();
+        let is_purged = self.purge_log(index).await?;
         if !matches!(space(), Space::Critical { .. }) && self.rewrite().await? && is_purged {
             *reclaimed = index;
         }
         Ok(())
     }
 
-    /// Replaces the entries up to `index` by a snapshot.
-    async fn purge_log(&self, index: u64) -> io::Result<()> {
+    /// Replaces the entries up to `index` by a snapshot. Returns false if that is not done soon, because the snapshot may lack the space.
+    async fn purge_log(&self, index: u64) -> io::Result<bool> {
+        Ok(timeout(PURGE_TIMEOUT, self.await_purge(index)).await.ok().transpose()?.is_some())
+    }
+
+    async fn await_purge(&self, index: u64) -> io::Result<()> {
         while !self.has_snapshot_of(index)? {
             self.raft.trigger().snapshot().await.map_err(|fatal| io::Error::other(fatal.to_string()))?;
             sleep(POLL_INTERVAL).await;
