@@ -40,17 +40,13 @@ async fn a_filling_disk_rejects_new_sessions_first_and_lets_an_operator_remove_o
     let (node, client) = environment::start_in(Arc::clone(&free_space) as Arc<dyn FreeSpace>).await;
     deploy(&client).await;
     start(&client, "old").await.expect("there is space");
-    // They widen the margin beyond the space for a snapshot.
-    for id in (0..64).map(|number| format!("finished-{number}")) {
-        start(&client, &id).await.expect("there is space");
-        control(&client, &id, v1::AppAction::Terminate).await;
-    }
     let has_problem = async |code: &str| {
         let verdict = client.get_status(<_>::default()).await.ok()?.verdict?;
         verdict.problems.iter().any(|problem| problem.code == code).then_some(())
     };
 
-    free_space.0.store(KEEP_FREE_BYTES + (8 << 10), Ordering::Relaxed);
+    // Enough for a snapshot of the input of 30 KB, but not for the margin too.
+    free_space.0.store(KEEP_FREE_BYTES + (64 << 10), Ordering::Relaxed);
     wait_until("the shortage", async || has_problem("history_full").await).await;
     assert!(start(&client, "new").await.is_err_and(|status| status.message().contains("free bytes")));
     control(&client, "old", v1::AppAction::Pause).await;
