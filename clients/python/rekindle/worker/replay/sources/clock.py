@@ -23,7 +23,6 @@ from ...transport import real_time
 from .. import places
 from ..checkpoints.progress import Progress
 from ..memos import Memos
-from ..tasks import Tasks
 from .sharing import SharedObjects
 
 _TICKS = 1 << 20
@@ -80,12 +79,20 @@ class Clock:
     """
 
     def __init__(
-        self, progress: Progress, memos: Memos, tasks: Tasks, now_ms: Callable[[], int], is_live: Callable[[], bool], shared: SharedObjects, is_logical: bool
+        self,
+        progress: Progress,
+        memos: Memos,
+        note_timer: Callable[[], None],
+        now_ms: Callable[[], int],
+        is_live: Callable[[], bool],
+        shared: SharedObjects,
+        is_logical: bool,
     ) -> None:
         self.deadline = 0
         """That of the timer whose callback is running."""
         self._progress, self._memos, self._now_ms, self._is_live, self._shared = progress, memos, now_ms, is_live, shared
-        self._tasks, self._is_logical = tasks, is_logical
+        self._note_timer = note_timer
+        self._is_logical = is_logical
         self._records = len(memos.with_prefix(_RECORD)) + self._state().get("records", 0)
         self._may_lack_records = memos.get(_PREDICTS) is not None
         self._replay_end: tuple[object, float] | None = None
@@ -99,8 +106,9 @@ class Clock:
 
     def read(self, is_steady: bool, caller: FrameType) -> float:
         """Returns the seconds of `time.monotonic()` or `time.time()`."""
-        # A timeout whose deadline has passed expires without a timer. Answers must wait until the role has reacted to that.
-        self._tasks.has_set_timer |= is_steady
+        if is_steady:
+            # A timeout whose deadline has passed expires without a timer. Answers must wait until the role has reacted to that.
+            self._note_timer()
         kind, zero = ("steady", self._zero) if is_steady else ("wall", 0)
         real = int((real_time.monotonic() if is_steady else real_time.unix()) * _TICKS) + zero
         site, prelude = places.site(innermost=caller), self._progress.prelude
