@@ -93,6 +93,7 @@ def test_a_signal_before_its_question_is_refused(cluster, client, job):
     cluster.cli("session", "start", write_pay(job), "--session", "early", "--delay", "1h")
     with pytest.raises(ClientError, match="role `manager` has no open question"):
         client.session("early").signal("manager", "approve")
+    assert "role `manager` has no open question" in cluster.run("session", "signal", "early", "approve").stderr
     client.session("early").terminate()
 
 

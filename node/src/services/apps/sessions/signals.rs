@@ -6,6 +6,7 @@ use std::time::Duration;
 use rekindle_proto::convert::{apps as convert, request};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::{DEPLOYMENT_FILE_VARIABLE, v1};
+use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::Trigger;
 use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal, Start};
 use rekindle_statemachine::apps::inbox::{Delivery, RequestKey};
@@ -74,24 +75,30 @@ pub(crate) async fn check_start(
 }
 
 /// The question that a signal answers if it names none. The external role of a deployment file takes no early signal, so a repeated one
-/// cannot answer a question that its sender has not seen.
+/// cannot answer a question that its sender has not seen. `name` is empty if the sender has named no role.
 pub(crate) async fn implied_question(
     cluster: &ClusterService,
     (id, request): (&SessionId, RequestId),
     name: &str,
     label: &str,
 ) -> Result<Option<u64>, RequestError> {
-    // The outer `None` means that the signal needs no question.
+    // The external role and its open question, if the signal needs one.
     let find = || {
         let (session, revision) = cluster.replica.state().apps().share(id)?;
         let spec = &revision.spec;
         let network = session.network(spec);
-        let role = network.role(name)?;
-        let mut fallbacks = network.roles[role.index()].nodes.iter().flat_map(|node| &node.fallbacks);
-        let needs_question = spec.environment.contains_key(DEPLOYMENT_FILE_VARIABLE)
-            && spec.is_external(name)
-            && !fallbacks.any(|it| matches!(&it.trigger, Trigger::Signal { name } if name == label));
-        needs_question.then(|| session.past.question(role).map(|question| question.number))
+        spec.environment.get(DEPLOYMENT_FILE_VARIABLE)?;
+        let mut senders = network.roles.iter().filter(|role| {
+            let mut actions = role.nodes.iter().flat_map(|node| &node.edges).map(|edge| &edge.action);
+            let mut fallbacks = role.nodes.iter().flat_map(|node| &node.fallbacks);
+            (name.is_empty() || role.name == name)
+                && spec.is_external(&role.name)
+                && actions.any(|action| action.direction == Direction::Send && action.label == label)
+                && !fallbacks.any(|it| matches!(&it.trigger, Trigger::Signal { name } if name == label))
+        });
+        // The state machine chooses among several roles, or refuses the signal.
+        let sender = senders.next().filter(|_| senders.next().is_none())?;
+        Some((sender.name.clone(), session.past.question(network.role(&sender.name)?).map(|question| question.number)))
     };
     if find().is_none() {
         return Ok(None);
@@ -99,10 +106,10 @@ pub(crate) async fn implied_question(
     // This node's state may be old, and an earlier attempt of the request may have answered the question.
     cluster.consensus.read_barrier().await?;
     match find() {
-        Some(None) if !cluster.replica.state().has_accepted(request) => Err(RequestError::invalid(format!(
+        Some((name, None)) if !cluster.replica.state().has_accepted(request) => Err(RequestError::invalid(format!(
             "role `{name}` has no open question\nhint: send the signal when `rekindle session show` prints one"
         ))),
-        found => Ok(found.flatten()),
+        found => Ok(found.and_then(|(_, question)| question)),
     }
 }
 
@@ -119,8 +126,12 @@ async fn commit(
     request: v1::AppSendRequest,
 ) -> Result<AppReply, RequestError> {
     let v1::AppSendRequest { id, role, name, payload, question, .. } = request;
-    let (id, question) = (SessionId(id), Some(question).filter(|number| *number > 0));
+    let id = SessionId(id);
     erasure::intercept_signal(&service.cluster, &id).await?;
+    let question = match (question, request_id) {
+        (0, Some(request)) => implied_question(&service.cluster, (&id, request), &role, &name).await?,
+        (number, _) => Some(number).filter(|number| *number > 0),
+    };
     let payload = convert::payload(payload);
     // The role itself rejects a request, and its client waits for that.
     if key.is_none() {
