@@ -19,24 +19,23 @@ from ..errors import Aborted, AppError, PayloadError, TerminalError, child_error
 from ..masking import masked
 from ..roles import Role
 from .diagnostics import mistakes
-from .released import hash_order
-from .replay import decoding, patches, upgrade
+from .preparation import Checkpoint, prepare
+from .replay import decoding, upgrade
 from .replay.lineage import ANSWERS
 from .replay.mailbox import Delivery
 from .replay.observation import Observation, describe, log_failure
 from .replay.run import RoleRun
 from .replay.scope import current_run
 from .scope import current_instance
-from .steps import generators, intents, nested_limits, timer_markers
+from .steps import generators, intents, timer_markers
 from .steps.ahead import Forecast
-from .steps.readings import Readings
 from .steps.step import Step, StepTable
 from .stopping import stragglers, survivors
 from .stopping.cancellation import Cancellation
 from .stopping.stop import Stop, end_tasks
 from .transport import Header, real_time
 from .transport.introspection import Answer
-from .values import mutations, packages
+from .values import mutations
 
 if TYPE_CHECKING:
     from .host import Host
@@ -54,7 +53,7 @@ class Instance:
     """Runs a role's function and routes the agent's frames to the part that waits for them."""
 
     def __init__(
-        self, host: Host, run: RoleRun, input: Body, checkpoint: tuple[str, Body] | None, adopted: Sequence[Delivery]
+        self, host: Host, run: RoleRun, input: Body, checkpoint: Checkpoint | None, adopted: Sequence[Delivery]
     ) -> None:
         self._host = host
         self._app = host.app.workflows.get(run.start.get("workflow", ""), host.app)
@@ -265,7 +264,7 @@ class Instance:
                 return
             await self.run.tasks.change()
 
-    async def _live(self, input: Body, checkpoint: tuple[str, Body] | None) -> None:
+    async def _live(self, input: Body, checkpoint: Checkpoint | None) -> None:
         try:
             if settle := self.run.start["ledger"].get("settle"):
                 await self._settle(settle)
@@ -307,7 +306,7 @@ class Instance:
         self.run.loaded = await self._host.loader.load(self.run.role.name)
         self.run.context = self.context = Context(self.run, self.steps, None, None)
 
-    async def _play(self, input: Body, checkpoint: tuple[str, Body] | None) -> tuple[Encoded, str | None]:
+    async def _play(self, input: Body, checkpoint: Checkpoint | None) -> tuple[Encoded, str | None]:
         """Runs the role until its tasks and steps have ended.
 
         Returns its result, and the error that fails the session.
@@ -404,9 +403,11 @@ class Instance:
             raise AppError(f"app `{self._app.name}` has no code for the role `{self.run.start['role']}`")
         return role
 
-    async def _call_role(self, input: Body, checkpoint: tuple[str, Body] | None) -> Encoded:
+    async def _call_role(self, input: Body, checkpoint: Checkpoint | None) -> Encoded:
         role = self.run.role = self._role()
-        restored = self._prepare(checkpoint)
+        on_change = self._app.on_change or self._host.app.on_change
+        restored = prepare(self.run, self.steps, on_change, checkpoint, self._adopted)
+        self._adopted = ()
         if self.run.start.get("undo") == "only" or self._never_starts():
             self._start_span()
             return _NO_VALUE
@@ -443,46 +444,11 @@ class Instance:
         except PayloadError as error:
             raise TerminalError(f"the result of role `{role.name}` cannot be saved: {error}") from None
 
-    def _prepare(self, checkpoint: tuple[str, Body] | None) -> Any:
-        """Sets the rules by which a replay is compared, and returns `ctx.restored`."""
-        run, on_change = self.run, self._app.on_change or self._host.app.on_change
-        run.progress.is_restored = checkpoint is not None
-        run.progress.source = run.role.source
-        run.progress.code = f"{run.start['ledger']['matching'].get('build', '')}/{run.resources.code}"
-        run.pauses_on_change = (on_change or editions.implied_on_change(run.held_edition)) == "pause"
-        packages.record(run)
-        if run.signs and run.resources.code:
-            self.link.write(f'{{"type":"memo","key":"code","value":"{run.resources.code}"}}')
-        restored = self._restore(checkpoint) if checkpoint is not None or self._adopted else None
-        upgrade.follow(run)
-        nested_limits.note_start(run)
-        has_lenient_records = run.rules is editions.EARLIER and on_change is None
-        if run.resources.lease is not None and (has_lenient_records or run.has_unsigned):
-            hash_order.watch(run.tasks, run.role)
-        decoding.note_types(run)
-        return restored
-
     def _never_starts(self) -> bool:
         """Whether the session stops before the role's function has ever been called."""
         if (edition := self._app._stored_edition) is not None:
             return upgrade.refuse_new_role(self.run, self._app.name, edition, self._is_first_run())
         return bool(self.run.start.get("stopping")) and self._is_first_run()
-
-    def _restore(self, checkpoint: tuple[str, Body] | None) -> Any:
-        """Registers the compensations of the steps that the role does not replay, and returns `ctx.restored`."""
-        restored, what = None, "the checkpoint"
-        try:
-            if checkpoint is not None:
-                restored, (saved, extras), self.run.now_ms = self.run.progress.restore(*checkpoint)
-                patches.note_restore(self.run.progress, self.run.memos)
-                self.steps.compensations = [Readings.restore(self.run, fields, extras, restored) for fields in saved]
-            what = "a saved compensation"
-            known = {compensation.order for compensation in self.steps.compensations}
-            self.steps.compensations += [Readings.adopt(self.run, *it) for it in self._adopted if it[0]["order"] not in known]
-        except PayloadError as error:
-            decoding.stop(self.run, what, error)
-        self._adopted = ()
-        return restored
 
     def _start_span(self) -> None:
         if tracing.has_provider():
