@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import inspect
 import logging
 import socket
 import sys
@@ -13,7 +12,7 @@ import time
 from functools import partial
 from typing import Any
 
-from .. import editions, hooks
+from .. import editions
 from ..app import App
 from ..codecs import failures
 from ..errors import terminal_error
@@ -50,7 +49,7 @@ class RoleThread:
         self._context = contextvars.copy_context()
         self._selector = WatchedSelector()
         self._loop = mistakes.WorkerLoop(self._selector)
-        self._loader = Loader(app.load_hooks, self._loop, self._context, state, self._call_load_hook)
+        self._loader = Loader(app.load_hooks, self._loop, self._context, state, step_loop)
         self.places = Places(max_steps, self._loop) if max_steps else None
         self._threads = DaemonThreads(max(MAX_THREADS, max_steps or 0))
         self._progress = (-1, 0.0)
@@ -123,12 +122,6 @@ class RoleThread:
         connection.closed.add_done_callback(lambda _: host.abandon())
         host.resources.grants = claims = Claims(self.attempts, host, connection.lease)
         connection.listen(claims.receive)
-
-    async def _call_load_hook(self, function: hooks.Hook) -> Any:
-        """A pool that it opens must belong to the loop of the steps."""
-        if self.step_loop is not None and inspect.iscoroutinefunction(function):
-            return await loops.run_on(self.step_loop, partial(hooks.call, function))
-        return await hooks.call(function)
 
 
 def _log_exception(instance: Instance, error: BaseException) -> None:

@@ -5,14 +5,10 @@ crashes.
 from __future__ import annotations
 
 import asyncio
-import inspect
 import json
 import logging
 from collections.abc import Sequence
-from functools import partial
-from typing import Any
 
-from .. import hooks
 from ..app import App
 from ..codecs.envelope import Part
 from ..message import family_of
@@ -22,7 +18,7 @@ from ..worker.loading import Loader
 from ..worker.replay.observation import FAILURE_LOGGER
 from ..worker.replay.scope import current_run
 from ..worker.stopping import stragglers
-from ..worker.transport import Header, introspection, loops
+from ..worker.transport import Header, introspection
 from ..worker.transport.lease import Lease
 from . import children
 from .cluster import Cluster, Frame
@@ -135,15 +131,10 @@ class Session:
         host.on_exception = self._on_exception
         host.resources.mocks = self._plan.mocks
         host.resources.on_timer = self._timers.add
-        host.loader = Loader(app.load_hooks, self._loop, host.context, self._plan.state, self._load)
+        host.loader = Loader(app.load_hooks, self._loop, host.context, self._plan.state, step_loop.get())
         if (loop := step_loop.get()) is not None:
             host.resources.lease = Lease(0, 0, loop)
         return host
-
-    async def _load(self, function: hooks.Hook) -> Any:
-        if (loop := step_loop.get()) is not None and inspect.iscoroutinefunction(function):
-            return await loops.run_on(loop, partial(hooks.call, function))
-        return await hooks.call(function)
 
     def _on_write(self, id: int, header: str, parts: Sequence[Part]) -> None:
         frame = Frame(id, json.loads(header), b"".join(parts))

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Callable, Coroutine
+import inspect
+from functools import partial
 from typing import Any
 
 from .. import hooks
 from .diagnostics import logs
+from .transport import loops
 
 
 class Loader:
@@ -20,11 +22,11 @@ class Loader:
         loop: asyncio.AbstractEventLoop,
         context: contextvars.Context,
         state: Any = None,
-        call: Callable[[hooks.Hook], Coroutine[Any, Any, Any]] = hooks.call,
+        step_loop: asyncio.AbstractEventLoop | None = None,
     ) -> None:
         """`state` takes the place of the function for all roles."""
         self._state = state
-        self._call = call
+        self._step_loop = step_loop
         self._functions = functions
         self._loop = loop
         self._context = context
@@ -43,4 +45,7 @@ class Loader:
 
     async def _run(self, function: hooks.Hook) -> Any:
         with logs.configurable():
-            return await self._call(function)
+            # A pool that the function opens must belong to the loop of the steps.
+            if self._step_loop is not None and inspect.iscoroutinefunction(function):
+                return await loops.run_on(self._step_loop, partial(hooks.call, function))
+            return await hooks.call(function)
