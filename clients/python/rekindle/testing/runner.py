@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import inspect
 import os
 import sys
 import time
@@ -11,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypedDict, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypedDict, TypeVar, cast, overload
 
 from .. import codecs, interface, workflows
 from ..app import App
@@ -215,82 +216,40 @@ def run(
     return simulate(**locals()).result
 
 
+_SIGNATURE = inspect.signature(run)
+_DEFAULTS = {name: it.default for name, it in _SIGNATURE.parameters.items() if it.kind is it.KEYWORD_ONLY}
+
+
 @overload
 def simulate(app: App | MapFunction[..., Any], input: Any = None, **options: Unpack[RunOptions]) -> Report[Any]: ...
 @overload
 def simulate(app: WithInput[Input, T], input: Input, **options: Unpack[RunOptions]) -> Report[T]: ...
 @overload
 def simulate(app: WithoutInput[T], input: None = None, **options: Unpack[RunOptions]) -> Report[T]: ...
-def simulate(
-    app: App | Workflow,
-    input: Any = None,
-    *,
-    crash: CrashPoints = None,
-    signals: Signals = (),
-    cancel_after: Duration | None = None,
-    strict: bool = False,
-    max_crashes: int = _MAX_CRASHES,
-    id: str = "test",
-    labels: Mapping[str, object] | None = None,
-    scheduled_at: datetime | None = None,
-    sizes: Mapping[str, int] | None = None,
-    apps: Iterable[App | Workflow] = (),
-    kill: Kill = None,
-    steps: Replacements = None,
-    strict_mocks: bool = False,
-    state: Any = None,
-    cancel: CancelPoints = None,
-    check: Check | None = None,
-    replay: bool | None = None,
-    patches_off: Iterable[str] | None = None,
-    play: Play = None,
-    choices: Choices = None,
-    explore: bool = False,
-    max_runs: int = MAX_RUNS,
-    max_rounds: int = MAX_ROUNDS,
-    services: Iterable[App] = (),
-) -> Report:
+def simulate(app: App | Workflow, input: Any = None, **options: Any) -> Report:
     """Like `run`, but returns a report that also has the outputs and messages."""
-    options = dict(locals())
-    plan = prepare(**{name: value for name, value in options.items() if name not in ("crash", "max_crashes", "kill")})
+    if unknown := [name for name in options if name not in _DEFAULTS]:
+        raise TypeError(f"simulate() got an unexpected keyword argument {unknown[0]!r}")
+    options = _DEFAULTS | options
+    plan = prepare(app, input, **options)
     try:
-        return execute(plan, crash, max_crashes, kill)
+        return execute(plan, options["crash"], options["max_crashes"], options["kill"])
     finally:
         plan.mocks.warn()
 
 
-def prepare(
-    app: App | Workflow,
-    input: Any,
-    *,
-    signals: Signals,
-    cancel_after: Duration | None = None,
-    strict: bool = False,
-    id: str = "test",
-    labels: Mapping[str, object] | None = None,
-    scheduled_at: datetime | None = None,
-    sizes: Mapping[str, int] | None = None,
-    apps: Iterable[App | Workflow] = (),
-    steps: Replacements = None,
-    strict_mocks: bool = False,
-    state: Any = None,
-    cancel: CancelPoints = None,
-    check: Check | None = None,
-    replay: bool | None = None,
-    patches_off: Iterable[str] | None = None,
-    play: Play = None,
-    choices: Choices = None,
-    explore: bool = False,
-    max_runs: int = MAX_RUNS,
-    max_rounds: int = MAX_ROUNDS,
-    services: Iterable[App] = (),
-    command_line: bool = False,
-) -> Plan:
-    """Encodes what the session starts with."""
+# `help` then lists the options and their defaults.
+vars(simulate)["__signature__"] = _SIGNATURE.replace(return_annotation="Report")
+
+
+def prepare(app: App | Workflow, input: Any, *, command_line: bool = False, **given: Unpack[RunOptions]) -> Plan:
+    """Encodes what the session starts with. The options have the defaults of `run`, and those for crashes are left to `execute`."""
+    options = cast(RunOptions, _DEFAULTS | given)
+    cancel, cancel_after = options["cancel"], options["cancel_after"]
     if cancel not in (None, "everywhere"):
         raise UsageError(f'`cancel` must be "everywhere", but is {cancel!r}; `cancel_after` takes a time')
     app = workflows.choose(_definition(app))
-    services = tuple(dict.fromkeys(it.parent or it for it in map(_definition, services)))
+    services = tuple(dict.fromkeys(it.parent or it for it in map(_definition, options["services"])))
     own = app.parent or app
     for service in services:
         if service.name != own.name:
@@ -299,29 +258,30 @@ def prepare(
                 f"the services of one app have one name, but these are `{own.name}` and `{service.name}`\n"
                 f"hint: pass the app of a child session with {option}"
             )
-    children = tuple(child for child in map(_definition, apps) if child is not app)
-    mocks = Mocks(steps or {}, strict_mocks, [it.parent or it for it in (app, *children)])
+    children = tuple(child for child in map(_definition, options["apps"]) if child is not app)
+    mocks = Mocks(options["steps"] or {}, options["strict_mocks"], [it.parent or it for it in (app, *children)])
+    scheduled_at, replay, patches_off = options["scheduled_at"], options["replay"], options["patches_off"]
     return Plan(
         app=app,
         children=(*children, STAND_IN) if mocks.may_replace_child else children,
         mocks=mocks,
-        state=state,
-        sizes=_sizes(sizes or {}),
-        labels=check_labels(labels),
+        state=options["state"],
+        sizes=_sizes(options["sizes"] or {}),
+        labels=check_labels(options["labels"]),
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
-        signals=_signals(signals, app, services),
+        signals=_signals(options["signals"], app, services),
         cancel_after_ms=None if cancel_after is None else milliseconds(cancel_after, "cancel_after"),
-        strict=strict,
-        session=id,
+        strict=options["strict"],
+        session=options["id"],
         seed=os.urandom(16).hex(),
         start_ms=int(time.time() * 1000),
         scheduled_at_ms=None if scheduled_at is None else _unix_ms(scheduled_at),
         command_line=command_line,
         cancels=cancel is not None,
-        check=check,
+        check=options["check"],
         replay=None if replay is None else bool(replay),
         patches_off=(patches_off,) if isinstance(patches_off, str) else None if patches_off is None else tuple(patches_off),
-        cast=Cast.of(play, choices, explore, max_runs, max_rounds),
+        cast=Cast.of(options["play"], options["choices"], options["explore"], options["max_runs"], options["max_rounds"]),
         services=tuple(service for service in services if service is not own),
     )
 
