@@ -123,10 +123,7 @@ class AgentLink:
         id = greeting.header["connection"]
         lease = Lease(greeting.header["lease_ms"] / 1000, greeting.requested, self._roles.step_loop)
         is_paced = bool(greeting.header.get("parts") and lease.seconds)
-        reserves = bool(greeting.header.get("reserves"))
-        if self._roles.places is not None and not reserves:
-            _logger.warning("`max_steps` has no effect on the steps of agent `%s`: upgrade the cluster", self._name)
-        connection = self._roles.host(greeting.stream, lease, self._changed, is_paced=is_paced, reserves=reserves)
+        connection = self._roles.host(greeting.stream, lease, self._changed, is_paced=is_paced)
         _logger.info("attached to agent `%s`", self._name)
         self.lease, self.refusal, self.problem = lease, None, ""
         self._news.set()

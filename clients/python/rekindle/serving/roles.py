@@ -64,11 +64,10 @@ class RoleThread:
         changed: threading.Event,
         logs_failures: bool = True,
         is_paced: bool = False,
-        reserves: bool = False,
     ) -> LeasedConnection:
         """Runs the instances that arrive on a socket, until it closes."""
         connection = LeasedConnection(stream, self._loop, self._selector.wait_for_input, lease, changed, is_paced)
-        self._loop.call_soon_threadsafe(self._listen, connection, logs_failures, reserves, context=self._context.copy())
+        self._loop.call_soon_threadsafe(self._listen, connection, logs_failures, context=self._context.copy())
         return connection
 
     def stall(self) -> watchdog.Stall | None:
@@ -109,12 +108,12 @@ class RoleThread:
             if tasks := [task for task in asyncio.all_tasks() if task is not asyncio.current_task() and task.cancel()]:
                 await asyncio.wait(tasks, timeout=_UNWIND_TIMEOUT / 2)
 
-    def _listen(self, connection: LeasedConnection, logs_failures: bool, reserves: bool) -> None:
+    def _listen(self, connection: LeasedConnection, logs_failures: bool) -> None:
         host = Host(self._app, self._loop, connection.write)
         host.loader, host.on_exception = self._loader, _log_exception if logs_failures else None
         host.resources.lease, host.resources.threads = connection.lease, self._threads
         host.resources.code = code.digest(self._app.source)
-        if self.places is not None and reserves:
+        if self.places is not None:
             host.resources.loan = Loan(self.places, partial(connection.write, 0))
         host.resources.connections = self._connections
         self._connections[connection.lease] = connection.write
