@@ -47,10 +47,6 @@ class Machine:
     initial: int
     edges: dict[int, list[Edge]]
 
-    def find(self, state: int, peer: str, sends: bool, label: str) -> Edge | None:
-        """Returns the edge for a message, if the protocol allows it."""
-        return next((edge for edge in self.edges.get(state, ()) if edge[:3] == (peer, sends, label)), None)
-
     def expected(self, state: int) -> str:
         """Describes what the role must do next."""
         return " or ".join(dict.fromkeys(map(str, self.edges.get(state, ())))) or "return"
