@@ -8,7 +8,7 @@ import { types } from "node:util";
 
 import { shortDigest } from "../source/text.js";
 import * as exact from "./exact.js";
-import { standIns } from "./fingerprint.js";
+import { sortedKeys, standIns } from "./fingerprint.js";
 
 const MAX_DEPTH = 200;
 const MAX_PATH_CHARACTERS = 80;
@@ -54,7 +54,7 @@ export class Digests {
   readonly fields = new Map<string, Field>();
   /** A part of the value cannot be compared. */
   isOpaque = false;
-  readonly #ancestors = new Set<object>();
+  readonly #ancestors: object[] = [];
 
   constructor(
     value: unknown,
@@ -79,14 +79,14 @@ export class Digests {
     if (typeof value === "function" || typeof value === "symbol") return this.#omit(field);
     if (typeof value !== "object" || value === null) return field.write(`${String(value)},`);
     if (standIns.has(value) || this.options.resources?.has(value)) return field.write(`<${standIns.get(value) ?? ""}>`);
-    if (this.#ancestors.has(value) || this.#ancestors.size >= MAX_DEPTH) return this.#omit(field);
-    this.#ancestors.add(value);
+    if (this.#ancestors.includes(value) || this.#ancestors.length >= MAX_DEPTH) return this.#omit(field);
+    this.#ancestors.push(value);
     try {
       this.#addObject(value, field, path, isDefault);
     } catch {
       this.#omit(field);
     }
-    this.#ancestors.delete(value);
+    this.#ancestors.pop();
   }
 
   #addObject(value: object, field: Field, path: string | undefined, isDefault: boolean): void {
@@ -113,8 +113,8 @@ export class Digests {
   #addFields(value: object, parent: Field, path: string | undefined, isDefault: boolean): void {
     const number = (parent.objects += 1);
     parent.write("{");
-    for (const key of Object.keys(value).sort()) {
-      const item: unknown = Reflect.get(value, key);
+    for (const key of sortedKeys(value)) {
+      const item = (value as Record<string, unknown>)[key];
       const inner = path === undefined ? undefined : (parent.paths.get(key) ?? this.#pathOf(path, key));
       if (inner !== undefined) {
         parent.paths.set(key, inner);

@@ -9,6 +9,8 @@ const MAX_DEPTH = 200;
 const BUFFER_CHARACTERS = 16 << 10;
 /** The keys of a list's objects repeat. */
 const REMEMBERED_TEXTS = 64;
+/** ASCII that JSON does not escape. */
+const PLAIN_TEXT = /^[ !#-[\]-~]*$/;
 const CALLBACK_PATH = /(?:\/|%2F)callbacks(?:\/|%2F)[^/\s]{1,2048}?(?:\/|%2F)([0-9a-f]{32})/g;
 
 /** The SDK's own objects, such as `ctx`, with the text that stands for each. */
@@ -26,7 +28,7 @@ export interface Fingerprint {
 export function fingerprint(root: unknown, ownTokens: ReadonlySet<string>): Fingerprint {
   const hash = createHash("sha256");
   const tokens = new Set<string>();
-  const ancestors = new Set<object>();
+  const ancestors: object[] = [];
   const literals = new Map<unknown, string>();
   let isOpaque = false;
   /** Each update of the hash costs more than its text. */
@@ -34,6 +36,9 @@ export function fingerprint(root: unknown, ownTokens: ReadonlySet<string>): Fing
 
   /** The same bytes as in `addLeaf`, for a value that is its own JSON and has no token. */
   const literal = (value: unknown): string | undefined => {
+    if (typeof value === "string" && ownTokens.size === 0 && PLAIN_TEXT.test(value) && !value.includes("callbacks")) {
+      return `${JSON_TYPE} ${value.length + 2}:"${value}"`;
+    }
     const isJson = typeof value === "string" || typeof value === "boolean" || value === null || (Number.isFinite(value) && !Object.is(value, -0));
     const json = isJson ? JSON.stringify(value) : undefined;
     if (json === undefined || json.includes("callbacks")) return undefined;
@@ -42,9 +47,12 @@ export function fingerprint(root: unknown, ownTokens: ReadonlySet<string>): Fing
   };
   const addLeaf = (value: unknown): void => {
     const text = literals.get(value) ?? literal(value);
-    if (text !== undefined && unhashed.length < BUFFER_CHARACTERS) {
+    if (text !== undefined) {
       if (literals.size < REMEMBERED_TEXTS && typeof value === "string") literals.set(value, text);
       unhashed += text;
+      if (unhashed.length < BUFFER_CHARACTERS) return;
+      hash.update(unhashed);
+      unhashed = "";
       return;
     }
     const { contentType, body } = exact.encode(value);
@@ -62,13 +70,13 @@ export function fingerprint(root: unknown, ownTokens: ReadonlySet<string>): Fing
     try {
       if (typeof value !== "object" || value === null) return addLeaf(value);
       if (standIns.has(value)) return addLeaf(standIns.get(value));
-      if (ancestors.has(value) || ancestors.size >= MAX_DEPTH) return omit(value);
+      if (ancestors.includes(value) || ancestors.length >= MAX_DEPTH) return omit(value);
       const parts = partsOf(value);
       if (parts === undefined) return addLeaf(value);
       unhashed += `${typeName(value)} ${parts.length}:`;
-      ancestors.add(value);
+      ancestors.push(value);
       for (const part of parts) add(part);
-      ancestors.delete(value);
+      ancestors.pop();
     } catch {
       omit(value);
     }
@@ -78,15 +86,27 @@ export function fingerprint(root: unknown, ownTokens: ReadonlySet<string>): Fing
   return { digest: hash.update(unhashed).digest("hex").slice(0, 24), isOpaque, tokens };
 }
 
+let latestKeys: readonly string[] = [];
+let latestSorted = latestKeys;
+
+/** The objects of a list usually have the same keys, so the latest order is remembered. */
+export function sortedKeys(value: object): readonly string[] {
+  const keys = Object.keys(value);
+  if (keys.length === latestKeys.length && keys.every((key, at) => key === latestKeys[at])) return latestSorted;
+  latestKeys = keys;
+  return (latestSorted = [...keys].sort());
+}
+
 function partsOf(value: object): unknown[] | undefined {
   switch (Object.getPrototypeOf(value)) {
     case Object.prototype:
     case null: {
       const parts: unknown[] = [];
-      for (const key of Object.keys(value).sort()) parts.push(key, Reflect.get(value, key));
+      for (const key of sortedKeys(value)) parts.push(key, (value as Record<string, unknown>)[key]);
       return parts;
     }
     case Array.prototype:
+      return value as unknown[];
     case Map.prototype:
     case Set.prototype:
       return Array.from(value as Iterable<unknown>);
