@@ -17,6 +17,7 @@
 pub(crate) mod catch_up;
 mod changes;
 pub(super) mod fragments;
+mod id_cache;
 pub(super) mod lookups;
 pub(crate) mod offloaded;
 pub(crate) mod pages;
@@ -40,9 +41,11 @@ use rekindle_statemachine::ids::SessionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
+use self::id_cache::IdCache;
 use self::residue::Residue;
 use self::search_index::Terms;
 use super::store::log_store::corrupt;
+use crate::runtime::lock;
 use crate::runtime::threads::run_blocking;
 use crate::state::history_buffer::{HistoryBuffer, PREFIX, TABLE, Writes, covers, on_disk, op};
 use crate::state::replica::Replica;
@@ -77,6 +80,7 @@ pub(crate) struct HistoryStore {
     /// Whether a complete index has the terms for relatives and workflows, which releases before feature level 12 do not write.
     has_all_terms: Arc<AtomicBool>,
     terms: Terms,
+    ids: Arc<std::sync::Mutex<IdCache>>,
     sweeps: Arc<offloaded::Sweeps>,
 }
 
@@ -135,6 +139,7 @@ impl HistoryStore {
             is_indexed,
             has_all_terms: Arc::default(),
             terms: Terms(hash_key),
+            ids: Arc::default(),
             sweeps: Arc::default(),
         })
     }
@@ -176,7 +181,7 @@ impl HistoryStore {
             ops.extend(progress.marks.iter_mut().flat_map(|marks| changes::record(marks, index, &writes, sessions)));
         }
         if !ops.is_empty() {
-            self.writer.write(ops, Durability::Buffered).await?;
+            self.write(ops, &writes).await?;
             self.buffer().clear_through(index);
         }
         progress.flushed = index;
@@ -206,6 +211,11 @@ impl HistoryStore {
             }
             Ok(ops)
         })
+    }
+
+    /// Writes the operations that store `writes`, without a sync.
+    async fn write(&self, ops: Vec<Op>, writes: &Writes) -> io::Result<()> {
+        self.writer.write(ops, Durability::Buffered).await.map(|()| lock(&self.ids).invalidate(writes))
     }
 
     /// The finished session with this id. The answer is at least as recent as `apps`.

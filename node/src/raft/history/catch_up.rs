@@ -21,7 +21,6 @@ use crate::raft::store::log_store::corrupt;
 use crate::raft::types::EntryBytes;
 use crate::runtime::threads::{run_blocking, run_low_priority};
 use crate::state::history_buffer::{KeyRange, Writes};
-use crate::storage::Durability;
 
 /// Version 1 is a page of [`pages`](super::pages).
 const PAGE: Format = Format::wire("history records", 2);
@@ -174,7 +173,7 @@ impl HistoryStore {
         if !self.flush_before_page(progress, through).await? {
             return Ok(());
         }
-        self.writer.write(self.ops(progress, writes)?, Durability::Buffered).await?;
+        self.write(self.ops(progress, writes)?, writes).await?;
         self.complete(progress, through, last_written).await
     }
 
@@ -199,10 +198,10 @@ impl HistoryStore {
             let gone = own.into_iter().filter(|(key, _)| !writes.records.contains_key(key) && !is_record_key(key));
             let deletions = Writes { ranges: Vec::new(), records: gone.map(|(key, _)| (key, None)).collect() };
             if !deletions.is_empty() {
-                self.writer.write(self.ops(progress, &deletions)?, Durability::Buffered).await?;
+                self.write(self.ops(progress, &deletions)?, &deletions).await?;
             }
         }
-        self.writer.write(self.ops(progress, writes)?, Durability::Buffered).await?;
+        self.write(self.ops(progress, writes)?, writes).await?;
         if to.as_slice() < END_KEY {
             progress.copy = Some(PartialCopy { through, next: to, last_written });
             return Ok(());

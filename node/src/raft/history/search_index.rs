@@ -16,7 +16,9 @@ use rekindle_statemachine::apps::provenance::{ancestor_ids, possible_ancestors, 
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
 
+use super::id_cache::BLOCK_SIZE;
 use super::{HistoryStore, key_after, residue};
+use crate::runtime::lock;
 use crate::state::history_buffer::{KeyRange, Writes, op};
 use crate::storage::Op;
 
@@ -25,6 +27,8 @@ pub(super) const INDEX: [u8; 2] = [u8::MAX, 2];
 const READ_AHEAD: usize = 256;
 /// The number of earlier summaries that are indexed in one write. Flushes wait for it.
 const BACKFILL_BATCH_SIZE: usize = 2_048;
+/// Beside other filters, a search reads one block of ids for this many candidates, which takes about as long as reading those.
+const CANDIDATES_PER_BLOCK: usize = BLOCK_SIZE / 8;
 
 /// The common prefix of a term's keys.
 struct Term(Vec<u8>);
@@ -142,11 +146,46 @@ impl Postings {
     }
 }
 
+/// The sessions whose id contains a text, newest first.
+struct IdMatches {
+    text: String,
+    ahead: VecDeque<Generation>,
+    /// The newest session of the blocks that were not searched yet.
+    unsearched: Option<Generation>,
+    /// The number of candidates so far whose ids were not cached.
+    misses: usize,
+    /// The number of blocks that were read from the disk.
+    blocks_read: usize,
+}
+
+impl IdMatches {
+    fn seek(&mut self, store: &HistoryStore, newest: Generation, is_alone: bool) -> io::Result<Option<Generation>> {
+        self.ahead.drain(..self.ahead.partition_point(|session| *session > newest));
+        while let Some(from) = self.unsearched.min(Some(newest)).filter(|_| self.ahead.is_empty()) {
+            let cached = lock(&store.ids).block_of(from).map(|(_, block)| block);
+            let is_cached = cached.is_some();
+            self.misses += usize::from(!is_cached);
+            let block = match cached {
+                Some(block) => block,
+                None if is_alone || self.misses.is_multiple_of(CANDIDATES_PER_BLOCK) => store.read_ids(from)?,
+                None => return Ok(Some(from)),
+            };
+            self.blocks_read += usize::from(!is_cached);
+            // After a read from the disk, the search gets a candidate with which to check its limits.
+            let last = (!is_cached).then_some(block.oldest);
+            self.ahead.extend(block.matches(&self.text).filter(|session| *session <= from).chain(last));
+            self.unsearched = block.oldest.0.checked_sub(1).map(Generation);
+        }
+        Ok(self.ahead.front().copied())
+    }
+}
+
 /// The sessions that may match a filter.
 pub(crate) struct Candidates<'a> {
     store: &'a HistoryStore,
     /// A session must have one term of each clause.
     clauses: Vec<Vec<Postings>>,
+    id_matches: Option<IdMatches>,
     /// The candidates without terms, such as the sessions that were not flushed when the search began.
     others: BTreeSet<Generation>,
 }
@@ -155,6 +194,11 @@ impl Candidates<'_> {
     /// Adds a session that was found by its id, for which the index has no term.
     pub(crate) fn extend(&mut self, session: Option<Generation>) {
         self.others.extend(session);
+    }
+
+    /// About how many summaries were read to find candidates since the last call.
+    pub(crate) fn take_reads(&mut self) -> usize {
+        self.id_matches.as_mut().map_or(0, |it| std::mem::take(&mut it.blocks_read) * BLOCK_SIZE)
     }
 
     /// Returns `newest` if it is a candidate, and otherwise an older generation, with no candidate in between. `None` if none is left.
@@ -166,6 +210,10 @@ impl Candidates<'_> {
             for postings in clause {
                 bound = bound.max(postings.seek(self.store, from)?);
             }
+        }
+        // The next call may be for a session above `bound`, so the ids must not be skipped that far.
+        if let Some(matches) = self.id_matches.as_mut().filter(|_| bound == Some(newest)) {
+            bound = matches.seek(self.store, newest, self.clauses.is_empty())?;
         }
         Ok(bound.max(self.others.range(..=newest).next_back().copied()))
     }
@@ -192,11 +240,19 @@ impl HistoryStore {
         let relations = runs.chain(request.descendants_of.iter().map(|id| self.terms.descendant(id)));
         let relations = relations.filter(|_| has_all_terms).map(Postings::new).collect();
         let clauses: Vec<_> = single.chain([statuses, relations]).filter(|clause| !clause.is_empty()).collect();
-        (!clauses.is_empty() && self.is_indexed.load(Ordering::Acquire)).then(|| {
+        let id_matches = (!request.search.is_empty()).then(|| IdMatches {
+            text: request.search.to_ascii_lowercase(),
+            ahead: VecDeque::new(),
+            unsearched: Some(Generation(u64::MAX)),
+            misses: 0,
+            blocks_read: 0,
+        });
+        ((!clauses.is_empty() || id_matches.is_some()) && self.is_indexed.load(Ordering::Acquire)).then(|| {
             let buffered = self.buffer().range(&[], &SUMMARIES_END).records;
             Candidates {
                 store: self,
                 clauses,
+                id_matches,
                 others: buffered.keys().filter_map(|it| summary_generation(it)).collect(),
             }
         })

@@ -1,13 +1,15 @@
 //! A follower's store, under any order of applied entries, pages and restarts, ends with exactly the leader's keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rekindle_proto::v1;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::HistoryWrite;
+use rekindle_statemachine::apps::summary::{Status, Summary};
 use rekindle_statemachine::command::{Command, Entry};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{EntryTime, Generation, NodeId};
@@ -250,4 +252,127 @@ async fn the_keys_of_a_deleted_session_are_scrubbed_once_even_after_a_restart() 
     assert_eq!(scrubbed(&open(Arc::clone(&disk), 3).await).await, [3, 7]);
     store.finish_scrub().await.expect("written");
     assert_eq!(scrubbed(&open(disk, 3).await).await, [7]);
+}
+
+fn summary(session: Generation, id: &str, app: &str) -> Vec<u8> {
+    let summary = Summary {
+        id: SessionId(id.to_owned()),
+        generation: session,
+        app: app.to_owned(),
+        revision: 1,
+        status: Status::Completed,
+        reason: String::new(),
+        started: EntryTime(0),
+        finished: Some(EntryTime(0)),
+        labels: BTreeMap::new(),
+        inherited_labels: BTreeSet::new(),
+        has_children: false,
+        agent: None,
+        workflow: String::new(),
+        flow: <_>::default(),
+        orphans: 0,
+        resolutions: Vec::new(),
+        provenance: None,
+        erased_blobs: Vec::new(),
+        erased_at: 0,
+        versions: BTreeMap::new(),
+    };
+    rekindle_statemachine::codec::versioned(1, &summary)
+}
+
+fn write_summary(store: &HistoryStore, session: Generation, value: Option<Vec<u8>>) {
+    let index = applied(store) + 1;
+    let key = history::summary_key(session);
+    let write = match value {
+        Some(value) => HistoryWrite::Put { key, value },
+        None => HistoryWrite::Delete { key },
+    };
+    store.buffer().push(index, write);
+    store.replica.pass(index);
+}
+
+/// The candidates up to `newest`, and about how many summaries were read to find them.
+fn search(store: &HistoryStore, text: &str, app: &str, newest: Generation) -> (Vec<Generation>, usize) {
+    let request = v1::AppListRequest { search: text.to_owned(), app: app.to_owned(), ..Default::default() };
+    let mut candidates = store.candidates(&request, "").expect("a complete index");
+    let mut found = Vec::new();
+    let mut next = Some(newest);
+    while let Some(from) = next
+        && let Some(session) = candidates.skip_from(from).expect("readable")
+    {
+        found.extend((session == from).then_some(session));
+        next = session.0.checked_sub(u64::from(session == from)).map(Generation);
+    }
+    (found, candidates.take_reads())
+}
+
+async fn open_indexed() -> HistoryStore {
+    let store = open(Arc::new(MemoryDisk::default()), 1).await;
+    store.clone().complete_index().await.expect("indexed");
+    store
+}
+
+#[tokio::test]
+async fn a_search_for_a_part_of_an_id_misses_no_session_whatever_was_cached() {
+    for seed in rekindle_testkit::seeds(10, 100) {
+        let mut random = StdRng::seed_from_u64(seed);
+        let leader = open_indexed().await;
+        let follower = open_indexed().await;
+        let mut sessions = BTreeMap::new();
+        for _ in 0..600 {
+            let session = Generation(random.random_range(0..400));
+            let app = ["shop", "chat"][random.random_range(0..2)];
+            match random.random_range(0..10) {
+                0..=4 if !sessions.contains_key(&session) => {
+                    let id = format!("Ab-{}é", random.random_range(0..100));
+                    write_summary(&leader, session, Some(summary(session, &id, app)));
+                    sessions.insert(session, (id, app));
+                }
+                5 if sessions.remove(&session).is_some() => write_summary(&leader, session, None),
+                6 => leader.flush().await.expect("written"),
+                7..=9 => {
+                    let is_following = random.random_ratio(1, 4);
+                    if is_following {
+                        leader.flush().await.expect("written");
+                    }
+                    while is_following && follower.position().await.through < applied(&leader) {
+                        let (page, _) = leader.page_for(follower.position().await).await.expect("a page");
+                        follower.clone().receive(page).await.expect("a valid page");
+                    }
+                    let text = ["aB-1", "7é", "-", "éa"][random.random_range(0..4)];
+                    let wanted = if random.random() { app } else { "" };
+                    let newest = if random.random() { session } else { Generation(u64::MAX) };
+                    let (found, _) = search(if is_following { &follower } else { &leader }, text, wanted, newest);
+                    for (session, (id, app)) in sessions.range(..=newest) {
+                        let matches = id.to_lowercase().contains(&text.to_lowercase()) && app.contains(wanted);
+                        assert!(!matches || found.contains(session), "seed {seed}: {id} is missing");
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_search_reads_only_its_matches_and_the_newest_ids() {
+    let store = open_indexed().await;
+    let finish = async |number: u64| {
+        let session = Generation(number * 5);
+        write_summary(&store, session, Some(summary(session, &format!("order-{number}-x"), "shop")));
+        store.flush().await.expect("written");
+    };
+    for number in 0..1_000 {
+        finish(number).await;
+    }
+    let all = Generation(u64::MAX);
+    assert!(search(&store, "der-7-", "", all).1 >= 1_000);
+    assert_eq!(search(&store, "der-7-", "", all), (vec![Generation(35)], 0));
+    assert_eq!(search(&store, "DER-70-", "shop", all), (vec![Generation(350)], 0));
+    for number in 1_000..1_100 {
+        finish(number).await;
+        let (found, reads) = search(&store, &format!("-{number}-"), "", all);
+        assert!(found.contains(&Generation(number * 5)));
+        assert!(reads <= 4 * id_cache::BLOCK_SIZE, "{reads} summaries were read");
+    }
 }

@@ -54,7 +54,6 @@ pub(crate) async fn sessions(
             names_original = lookup::exists(cluster, &SessionId(original.clone()))?;
         }
     }
-    request.search.make_ascii_lowercase();
     let limit = if request.limit == 0 { DEFAULT_PAGE } else { (request.limit as usize).min(MAX_PAGE) };
     let store = cluster.consensus.history().clone();
     store.flush_before_search().await.map_err(|_| stopping())?;
@@ -122,7 +121,6 @@ pub(crate) fn for_each_tombstone(apps: &Apps, store: &HistoryStore, mut visit: i
 struct Search {
     apps: Apps,
     access: Access,
-    /// The request, with `search` in lower case.
     request: v1::AppListRequest,
     /// Empty matches every workflow of the app.
     workflow: String,
@@ -227,7 +225,12 @@ impl Search {
         (request.status.is_empty() || request.status.contains(&convert::status(status).into()))
             && (request.app.is_empty() || request.app == app)
             && (self.workflow.is_empty() || self.workflow == workflow)
-            && (request.search.is_empty() || id.0.to_ascii_lowercase().contains(&request.search))
+            && self.matches_id(id)
+    }
+
+    fn matches_id(&self, id: &SessionId) -> bool {
+        let text = self.request.search.as_bytes();
+        text.is_empty() || id.0.as_bytes().windows(text.len()).any(|part| part.eq_ignore_ascii_case(text))
     }
 
     fn matches_version(&self, named: impl FnOnce() -> BTreeMap<String, String>) -> bool {
@@ -250,7 +253,8 @@ impl Search {
             if !found.admits(session.generation, self.limit) {
                 break;
             }
-            if self.request.covers_times(session.lifecycle.started.0, 0)
+            if self.matches_id(&session.id)
+                && self.request.covers_times(session.lifecycle.started.0, 0)
                 && let Some(revision) = self.apps.revision(session.revision)
                 && self.stranded.as_ref().is_none_or(|stranded| stranded.contains(&session.generation))
                 && self.matches(
@@ -318,6 +322,7 @@ impl Search {
         while let Some(from) = next
             && let Some(session) = candidates.skip_from(from)?
         {
+            found.examined += candidates.take_reads();
             let is_candidate = session == from;
             let summary = if is_candidate { store.get(&history::summary_key(session))? } else { None };
             let continues = match summary {
