@@ -1,10 +1,10 @@
-//! Starts a node, and provides the handle to it.
+//! Starts a node: opens its storage, starts Raft, and connects the services to both.
 
-use std::fmt;
+mod running;
+
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::Stream;
 use futures::future::BoxFuture;
@@ -17,11 +17,9 @@ use rekindle_proto::v1::applications_server::ApplicationsServer;
 use rekindle_proto::v1::cluster_server::ClusterServer;
 use rekindle_proto::v1::identity_server::IdentityServer;
 use rekindle_statemachine::apps::limits::BLOB_BYTES;
-use rekindle_statemachine::ids::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, watch};
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
@@ -31,10 +29,11 @@ use tonic::{Request, Status};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
+pub use self::running::RunningNode;
 use crate::admission::blocking_pool::{BlockingPool, WorkLimiter};
 use crate::admission::rate_limit::RateLimiter;
 use crate::config::{Environment, NodeConfig};
-use crate::error::{FailureCause, NodeFailure, Refusal, StartError};
+use crate::error::{Refusal, StartError};
 use crate::leases::Leases;
 use crate::leases::leader::Leader;
 use crate::membership::bootstrap;
@@ -67,48 +66,18 @@ use crate::services::cluster::{keys, replication};
 use crate::services::reflection;
 use crate::services::relay::Relay;
 use crate::services::replies::Reviewed;
-use crate::services::server::{ServerSecurity, ServerTask, serve};
+use crate::services::server::{ServerSecurity, serve};
 use crate::state::capacity::{Capacity, snapshot_space};
 use crate::state::hub::Hub;
 use crate::state::metrics::MeasuredDisk;
 use crate::state::replica::Replica;
 use crate::storage::free_space::{self, DirectorySpace, FreeSpace, Limits, Space};
 use crate::storage::reserve::Reserve;
-use crate::storage::writer::{Writer, WriterMode, WriterThread};
+use crate::storage::writer::{Writer, WriterMode};
 use crate::storage::{Disk, data_dir, rocks};
 
 /// Health checks need no authentication, so their size is limited.
 const MAX_HEALTH_REQUEST_BYTES: usize = 1 << 10;
-/// How long open calls may take when the node stops.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// A running node. Dropping it stops Raft and leaves the other tasks to the runtime;
-/// [`shutdown`](RunningNode::shutdown) stops them all.
-pub struct RunningNode {
-    id: NodeId,
-    address: SocketAddr,
-    stop: CancellationToken,
-    engine: Engine,
-    /// The data directory; `None` with an injected disk.
-    folder: Option<PathBuf>,
-    /// Receives the reason if the node must stop participating.
-    refused: mpsc::Receiver<Refusal>,
-    /// Transfers leadership before shutdown.
-    leader_transfer: LeaderTransfer,
-    /// The state behind each [`Observer`].
-    observed: Arc<Observed>,
-    /// The server for nodes, on Raft's threads, and the one for clients.
-    servers: [ServerTask; 2],
-    tasks: TaskTracker,
-    writer: WriterThread,
-    threads: Threads,
-}
-
-impl fmt::Debug for RunningNode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RunningNode").field("id", &self.id).field("address", &self.address).finish_non_exhaustive()
-    }
-}
 
 /// Starts a node on a bound listener. Must be called in a tokio runtime.
 ///
@@ -521,85 +490,5 @@ async fn report_health(consensus: Consensus, health: HealthReporter) {
         if leadership.changed().await.is_err() {
             return;
         }
-    }
-}
-
-impl RunningNode {
-    /// This node.
-    pub fn id(&self) -> NodeId {
-        self.id
-    }
-
-    /// A handle for reading the node's metrics and status.
-    pub fn observer(&self) -> Observer {
-        Observer::of(&self.observed)
-    }
-
-    /// The address on which the node listens.
-    pub fn local_addr(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// Completes when the node cannot continue; the process should then exit.
-    pub async fn failed(&mut self) -> NodeFailure {
-        let refusals = &mut self.refused;
-        let refused = async move {
-            match refusals.recv().await {
-                Some(refusal) => refusal,
-                // The node is shutting down.
-                None => std::future::pending().await,
-            }
-        };
-        let removed = async {
-            let Some(folder) = &self.folder else { return std::future::pending().await };
-            data_dir::removed(folder).await;
-            format!("its data directory {} was removed, so acknowledged entries would not be durable", folder.display())
-        };
-        let [nodes, clients] = &mut self.servers;
-        let stopped = |served| match served {
-            Ok(Ok(())) => FailureCause::Stopped("it stopped listening".to_owned()),
-            Ok(Err(error)) => FailureCause::Stopped(format!("it cannot listen: {error}")),
-            Err(error) => FailureCause::Stopped(format!("it cannot listen: {error}")),
-        };
-        let cause = tokio::select! {
-            biased;
-            refusal = refused => FailureCause::Refused(refusal),
-            cause = &mut self.engine.failure => {
-                cause.unwrap_or_else(|_| FailureCause::Stopped("it was stopped".to_owned()))
-            }
-            reason = removed => FailureCause::Disk(reason),
-            served = nodes => stopped(served),
-            served = clients => stopped(served),
-        };
-        let cause = unsupported_level(&self.leader_transfer.config, &self.observed.replica)
-            .map_or(cause, FailureCause::Refused);
-        NodeFailure { id: self.id, cause }
-    }
-
-    /// Stops the node, after transferring leadership if it leads. Returns when everything is on disk and the data
-    /// directory is unlocked.
-    ///
-    /// Correctness does not depend on this: a killed node resumes from the same state.
-    pub async fn shutdown(self) {
-        let RunningNode { stop, engine, servers, tasks, writer, threads, leader_transfer, observed, .. } = self;
-        leader_transfer.before_shutdown().await;
-        drop((leader_transfer, observed));
-        stop.cancel();
-        for mut server in servers {
-            if timeout(SHUTDOWN_TIMEOUT, &mut server).await.is_err() {
-                server.abort();
-                let _ = server.await;
-            }
-        }
-        tasks.close();
-        tasks.wait().await;
-        engine.stop().await;
-        // The writer ends when its last handle is dropped, and all holders were stopped above. The panic hook has
-        // already reported any panic in it.
-        let end = move || {
-            drop(threads);
-            writer.join();
-        };
-        let _ = tokio::task::spawn_blocking(end).await;
     }
 }
