@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -26,7 +25,7 @@ use super::capacity::{Capacity, stored_bytes};
 use crate::state::app_metrics::AppMetrics;
 use crate::state::leadership::{Leadership, Progress};
 use crate::state::session_metrics::SessionMetrics;
-use crate::storage::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
+use crate::storage::{Disk, Durability, FrozenTable, Op, Table, Visit};
 
 /// 50 µs to 3 s, each twice the one before.
 fn short() -> Histogram {
@@ -319,28 +318,12 @@ impl Disk for MeasuredDisk {
         self.disk.ingest(table, pairs)
     }
 
-    fn reclaim(&self, table: Table, from: &[u8], to: &[u8]) -> io::Result<()> {
-        self.disk.reclaim(table, from, to)
-    }
-
-    fn scrub(&self, spans: &[Span]) -> io::Result<bool> {
-        self.disk.scrub(spans)
-    }
-
-    fn hash_key(&self) -> Option<[u8; 32]> {
-        self.disk.hash_key()
-    }
-
-    fn compress(&self, table: Table) -> io::Result<()> {
-        self.disk.compress(table)
+    fn inner(&self) -> Option<&dyn Disk> {
+        Some(self.disk.as_ref())
     }
 
     fn freeze(self: Arc<Self>, table: Table) -> io::Result<Box<dyn FrozenTable>> {
         Arc::clone(&self.disk).freeze(table)
-    }
-
-    fn settled(&self) -> BoxFuture<'static, ()> {
-        self.disk.settled()
     }
 
     fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {

@@ -105,25 +105,30 @@ pub trait Disk: Send + Sync + 'static {
         self.write(&puts, Durability::Synced)
     }
 
+    /// The disk that this one wraps. By default, the calls that carry no values go to it.
+    fn inner(&self) -> Option<&dyn Disk> {
+        None
+    }
+
     /// Frees the space of the deleted keys in `from..to` without waiting for background compaction.
-    fn reclaim(&self, _table: Table, _from: &[u8], _to: &[u8]) -> io::Result<()> {
-        Ok(())
+    fn reclaim(&self, table: Table, from: &[u8], to: &[u8]) -> io::Result<()> {
+        self.inner().map_or(Ok(()), |disk| disk.reclaim(table, from, to))
     }
 
     /// Rewrites the files of these spans, which are sorted within each table. Returns whether no file is left that may hold a value of
     /// theirs which was deleted or replaced before the call.
-    fn scrub(&self, _spans: &[Span]) -> io::Result<bool> {
-        Ok(true)
+    fn scrub(&self, spans: &[Span]) -> io::Result<bool> {
+        self.inner().map_or(Ok(true), |disk| disk.scrub(spans))
     }
 
     /// For a disk that encrypts its values: the secret with which anything that a key reveals must be hashed.
     fn hash_key(&self) -> Option<[u8; 32]> {
-        None
+        self.inner()?.hash_key()
     }
 
     /// Compresses the files that are written for this table from now on. Releases before feature level 6 cannot read those.
-    fn compress(&self, _table: Table) -> io::Result<()> {
-        Ok(())
+    fn compress(&self, table: Table) -> io::Result<()> {
+        self.inner().map_or(Ok(()), |disk| disk.compress(table))
     }
 
     /// A view of a table that later writes do not change. The default copies the table, which suits only a disk in memory.
@@ -139,7 +144,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Completes when all [`Durability::Synced`] writes are durable. That is immediate unless `write` cannot block, as
     /// in a single-threaded simulation. Only [`WriterMode::Task`](writer::WriterMode::Task) calls this.
     fn settled(&self) -> BoxFuture<'static, ()> {
-        Box::pin(future::ready(()))
+        self.inner().map_or_else(|| Box::pin(future::ready(())) as BoxFuture<_>, Disk::settled)
     }
 
     /// The value of a key.

@@ -21,7 +21,7 @@ use rekindle_statemachine::apps::offloading::is_record_key;
 
 use super::corruption::is_damage;
 use super::history_keys::{PREFIX, RECORD_LIST, TABLE, on_disk};
-use super::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
+use super::{Disk, Durability, FrozenTable, Op, Table, Visit};
 
 /// Records are chunked once this key exists. Releases before feature level 12 cannot read them.
 const ENABLED_KEY: &[u8] = b"chunked";
@@ -203,20 +203,8 @@ impl Disk for RecordDisk {
         self.disk.ingest(table, pairs)
     }
 
-    fn reclaim(&self, table: Table, from: &[u8], to: &[u8]) -> io::Result<()> {
-        self.disk.reclaim(table, from, to)
-    }
-
-    fn scrub(&self, spans: &[Span]) -> io::Result<bool> {
-        self.disk.scrub(spans)
-    }
-
-    fn hash_key(&self) -> Option<[u8; 32]> {
-        self.disk.hash_key()
-    }
-
-    fn compress(&self, table: Table) -> io::Result<()> {
-        self.disk.compress(table)
+    fn inner(&self) -> Option<&dyn Disk> {
+        Some(self.disk.as_ref())
     }
 
     fn freeze(self: Arc<Self>, table: Table) -> io::Result<Box<dyn FrozenTable>> {
