@@ -74,12 +74,12 @@ impl Context {
 
     /// The session's priority. `.priority(ctx.priority()?)` passes it on to a child.
     pub fn priority(&self) -> Result<i32, Error> {
-        Ok(self.instance.start.priority())
+        Ok(self.instance.start.ledger.priority)
     }
 
     /// The time of the tick for which a schedule has started the session, also in a backfill or a fork. A child has none.
     pub fn scheduled_at(&self) -> Option<SystemTime> {
-        Some(SystemTime::UNIX_EPOCH + Duration::from_millis(self.instance.start.ledger.as_ref()?.scheduled_at?))
+        Some(SystemTime::UNIX_EPOCH + Duration::from_millis(self.instance.start.ledger.scheduled_at?))
     }
 
     /// Increases each time the role restarts. For diagnostics only: it differs on replay.
@@ -281,11 +281,7 @@ impl Context {
     pub fn sleep_until(&self, time: SystemTime) -> impl Future<Output = Result<(), Error>> + Send + '_ {
         let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.instance.state().now_ms);
         let at = milliseconds(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
-        self.timer(
-            Location::caller(),
-            time.duration_since(now).unwrap_or_default(),
-            self.instance.start.ledger.is_some().then_some(at),
-        )
+        self.timer(Location::caller(), time.duration_since(now).unwrap_or_default(), Some(at))
     }
 
     /// Limits a call with a durable timer, as in `ctx.timeout(day, ctx.receive("manager"))`.

@@ -79,8 +79,6 @@ pub(crate) struct Instance {
     pub(crate) threads: Arc<Threads>,
     pub(crate) has_overdue_retry: Arc<AtomicBool>,
     pub(crate) wakers: Wakers,
-    /// Whether the agent accepts `expect`, `unread` and `straggling`.
-    pub(crate) is_extended: bool,
     state: Mutex<State>,
 }
 
@@ -149,7 +147,7 @@ impl Instance {
         let state = State {
             rules: Rules::EARLIER,
             requests: Requests::new(port.clone(), &start),
-            memos: Memos::new(&port, start.matching()),
+            memos: Memos::new(&port, &start.ledger.matching),
             decodings: Decodings::default(),
             setup: Setup::default(),
             warnings: BTreeSet::new(),
@@ -184,15 +182,13 @@ impl Instance {
             has_crashed: false,
             failure: None,
         };
-        let is_extended = start.ledger.as_ref().is_some_and(|ledger| ledger.extended);
-        let threads = Arc::new(Threads::new(is_extended.then(|| port.clone())));
+        let threads = Arc::new(Threads::new(Some(port.clone())));
         Instance {
             start: Arc::new(start),
             port,
             registry,
             threads,
             wakers: Wakers::new(),
-            is_extended,
             stragglers: Arc::default(),
             has_overdue_retry: Arc::default(),
             state: Mutex::new(state),
@@ -292,7 +288,7 @@ impl Instance {
     }
 
     pub(crate) fn abandonment(&self, state: &State) -> Abandonment<'_> {
-        let is_heard = self.start.has_stops() && state.cancelled.is_none() && !state.has_crashed;
+        let is_heard = state.cancelled.is_none() && !state.has_crashed;
         Abandonment {
             port: is_heard.then_some(&self.port),
             settles: state.rules.settles_calls,
@@ -395,7 +391,7 @@ impl Instance {
     /// Whether the agent may be waiting for `idle`, and the record shows that only frames resume the role.
     pub(crate) fn reports_idle_at_once(&self) -> bool {
         let state = self.state();
-        let is_known = self.start.matching().is_some_and(|matching| !matching.unsigned) && self.start.replica.is_none();
+        let is_known = !self.start.ledger.matching.unsigned && self.start.replica.is_none();
         is_known && state.requests.backlog.is_matching && state.requests.has_signed && state.memos.get(RACED).is_none()
     }
 

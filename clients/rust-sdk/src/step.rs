@@ -409,7 +409,7 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
             let (id, answer) = {
                 let state = &mut *instance.enter("step")?;
                 plan.options.ledger =
-                    signature.describe(&plan.options, &instance.start, &instance.registry, &state.callbacks);
+                    Some(signature.describe(&plan.options, &instance.start, &instance.registry, &state.callbacks));
                 plan.options.is_protected = state.protects_call();
                 let is_guarded = state.memos.get(nested_limits::MEMO).is_some();
                 plan.options.nested_limits = if is_guarded { NestedLimits::Refuse } else { NestedLimits::Warn };

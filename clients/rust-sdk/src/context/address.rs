@@ -41,6 +41,6 @@ impl Address {
         let token = format!("{:032x}", progress::derive(start, &purpose));
         let base = std::env::var(URL_VARIABLE).ok().filter(|url| !url.is_empty());
         let base = base.as_ref().unwrap_or(&start.public_url).trim_end_matches('/').to_owned();
-        (start.ledger.is_some().then_some(key), Address { session, token, base })
+        (Some(key), Address { session, token, base })
     }
 }

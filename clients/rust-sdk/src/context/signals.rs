@@ -119,9 +119,7 @@ impl Context {
         let (token, public_url) = (address.token.clone(), address.base.clone());
         state.checkpoint_holds += 1;
         state.callbacks.insert(token.clone());
-        if self.instance.is_extended {
-            self.instance.port.write(ToAgent::Expect { name: token.clone(), callback: true, web: web.is_some(), form });
-        }
+        self.instance.port.write(ToAgent::Expect { name: token.clone(), callback: true, web: web.is_some(), form });
         self.instance.port.write(ToAgent::Callback { token, key, closed: false, public_url, link: None });
         Ok(Callback { context: self.clone(), address, is_used: false, web, value: PhantomData })
     }

@@ -22,7 +22,7 @@ struct Run {
 
 impl Run {
     fn types(&self) -> Vec<&str> {
-        self.frames.iter().filter_map(|(header, _)| header["type"].as_str()).collect()
+        self.frames.iter().filter_map(|(header, _)| header["type"].as_str()).filter(|kind| *kind != "memo").collect()
     }
 
     fn last(&self, kind: &str) -> &(Value, Payload) {

@@ -34,53 +34,36 @@ pub(crate) struct Start {
     /// The failure of some role can roll this one back.
     #[serde(default)]
     pub(crate) exposed: bool,
-    /// Set from feature level 7 on.
-    pub(crate) ledger: Option<Box<Ledger>>,
+    #[serde(default)]
+    pub(crate) ledger: Box<Ledger>,
 }
 
 impl Start {
-    pub(crate) fn matching(&self) -> Option<&Matching> {
-        self.ledger.as_ref()?.matching.as_ref()
-    }
-
-    /// Whether the agent supports the current rules, and accepts `abandon`. True from feature level 9 on.
-    pub(crate) fn has_stops(&self) -> bool {
-        self.ledger.as_ref().is_some_and(|ledger| ledger.stops)
-    }
-
-    pub(crate) fn priority(&self) -> i32 {
-        self.ledger.as_ref().map_or(0, |ledger| ledger.priority)
-    }
-
     /// `None` below feature level 12.
     pub(crate) fn labels(&self) -> Option<&BTreeMap<String, String>> {
-        self.ledger.as_ref()?.labels.as_ref()
+        self.ledger.labels.as_ref()
     }
 
     pub(crate) fn takes_signatures(&self) -> bool {
-        self.ledger.as_ref().is_some_and(|ledger| ledger.matching.is_some() && !ledger.nondeterministic)
+        !self.ledger.nondeterministic
     }
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Ledger {
-    /// Whether the agent accepts `expect`, `unread` and `straggling`.
-    pub(crate) extended: bool,
     /// For the key of each callback that a rollback has withdrawn, the execution that becomes part of its next token.
     pub(crate) callbacks: BTreeMap<String, String>,
     pub(crate) settle: Option<Settle>,
     pub(crate) fork: Option<Fork>,
     pub(crate) uuids: UuidInfo,
     nondeterministic: bool,
-    stops: bool,
     /// That of the session.
-    priority: i32,
+    pub(crate) priority: i32,
     pub(crate) scheduled_at: Option<u64>,
     /// Those with which the session started.
     labels: Option<BTreeMap<String, String>>,
-    /// Set from feature level 8 on.
-    matching: Option<Matching>,
+    pub(crate) matching: Matching,
     /// Identifies the session in `late`.
     pub(crate) reference: u64,
 }

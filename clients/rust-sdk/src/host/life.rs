@@ -36,22 +36,21 @@ pub(super) async fn live(
     past: Past,
 ) -> Result<(), String> {
     let role = role.ok_or_else(|| format!("the app has no code for the role `{}`", instance.start.role))?;
-    if let Some(settle) = instance.start.ledger.as_ref().and_then(|ledger| ledger.settle.as_ref()) {
+    if let Some(settle) = &instance.start.ledger.settle {
         let plan = ledger::settling_step(settle, &instance.registry).map_err(|error| summary(&*error))?;
         // The agent aborts the instance instead of answering.
         return run_step(&instance, plan).await.map_err(|error| summary(&error));
     }
-    instance.state().choices.are_guarded = role.is_nondeterministic && instance.start.ledger.is_some();
+    instance.state().choices.are_guarded = role.is_nondeterministic;
     instance.state().requests.pauses_on_change = role.pauses_on_change;
-    let has_matching = instance.start.matching().is_some();
-    instance.state().setup.is_enabled = has_matching && !role.may_diverge && !instance.start.stopping;
-    instance.state().requests.child_priority = role.inherits_priority.then(|| instance.start.priority());
+    instance.state().setup.is_enabled = !role.may_diverge && !instance.start.stopping;
+    instance.state().requests.child_priority = role.inherits_priority.then_some(instance.start.ledger.priority);
     let returned = panics::catch(play(&instance, &role, input, past)).await;
     instance.state().leave_prologue().map_err(|error| error.to_string())?;
     instance.send_checkpoint(&mut instance.state());
     end_calls(&instance, returned.as_ref().err()).await;
     instance.wait_for_stragglers().await;
-    if instance.is_extended && returned.is_ok() {
+    if returned.is_ok() {
         until(&instance, |state| !state.inbox.is_withdrawing()).await;
         instance.state().inbox.report_unread(&instance.port);
     }
@@ -127,7 +126,7 @@ async fn end_calls(instance: &Instance, error: Option<&BoxError>) {
 async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, past: Past) -> Result<Payload> {
     let start = &instance.start;
     let is_first_run = start.incarnation == 1 && start.replay == 0 && past.checkpoint.is_none();
-    let never_starts = start.has_stops() && start.stopping && is_first_run;
+    let never_starts = start.stopping && is_first_run;
     if instance.registry.has_limits && start.replay == 0 && past.checkpoint.is_none() {
         instance.state().memos.put(nested_limits::MEMO, String::new(), true);
     }

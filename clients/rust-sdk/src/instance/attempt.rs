@@ -411,7 +411,7 @@ impl Attempt {
         self.warn(&text);
         let success = LateSuccess {
             id: late::next_id(),
-            reference: start.ledger.as_ref().map_or(0, |ledger| ledger.reference),
+            reference: start.ledger.reference,
             role: start.role.clone(),
             key: key.clone(),
             name: name.clone(),

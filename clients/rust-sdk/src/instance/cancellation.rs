@@ -91,7 +91,7 @@ pub(crate) enum Stage {
 
 /// The [`Cancellation`]s of one instance.
 pub(crate) struct Threads {
-    /// `None` if the agent does not accept `straggling`.
+    /// `None` for the compensation of a late success, of which the agent knows nothing.
     port: Option<Port>,
     state: Mutex<State>,
 }

@@ -54,8 +54,7 @@ impl Signature {
         start: &Start,
         registry: &Registry,
         own_tokens: &BTreeSet<String>,
-    ) -> Option<Box<LedgerCall>> {
-        start.ledger.as_ref()?;
+    ) -> Box<LedgerCall> {
         let opaque = self.hides_values || self.values.contains(&None);
         let mut hasher = blake3::Hasher::new();
         hasher.update(self.code.as_bytes());
@@ -68,15 +67,15 @@ impl Signature {
         }
         // A future that fails skips its calls, unseen by the SDK, so this call may have the key of one of them.
         let unordered = options.arguments.is_some();
-        Some(Box::new(LedgerCall {
+        Box::new(LedgerCall {
             request: hasher.finalize().to_hex()[..24].to_owned(),
             opaque,
             unordered,
-            portable: start.exposed && start.matching().is_some() && start.role.contains('['),
+            portable: start.exposed && start.role.contains('['),
             readonly: self.is_readonly,
             tokens: tokens.into_iter().take(MAX_TOKENS).collect(),
             intent: self.intent(options, registry, if start.exposed { INTENT_BYTES } else { REWIND_INTENT_BYTES }),
-        }))
+        })
     }
 
     fn intent(&self, options: &Options, registry: &Registry, limit_bytes: usize) -> Option<String> {
@@ -126,8 +125,7 @@ mod tests {
         let start: Start = serde_json::from_value(start).expect("a valid start frame");
         let compared = [Some("digest".to_owned()), None].map(|arguments| {
             let options = Options { idempotent: true, arguments, ..Options::default() };
-            let call = Signature::default().describe(&options, &start, &Registry::default(), &BTreeSet::new());
-            call.expect("the session has a ledger").unordered
+            Signature::default().describe(&options, &start, &Registry::default(), &BTreeSet::new()).unordered
         });
         assert_eq!(compared, [true, false]);
     }

@@ -34,8 +34,8 @@ impl Lineage {
 
     /// The session in the URL of the callback with this key, and the text from which its token derives.
     pub(crate) fn callback(&self, start: &Start, key: &str) -> (String, String) {
-        let fork = start.ledger.as_ref().and_then(|ledger| ledger.fork.as_ref());
-        let renewal = start.ledger.as_ref().and_then(|ledger| ledger.callbacks.get(key));
+        let fork = start.ledger.fork.as_ref();
+        let renewal = start.ledger.callbacks.get(key);
         let owner =
             fork.and_then(|fork| fork.callbacks.get(key)).or(self.original(start).filter(|_| renewal.is_none()));
         let execution = renewal.or(fork.filter(|_| owner.is_none()).map(|fork| &fork.execution));
@@ -45,7 +45,7 @@ impl Lineage {
 }
 
 fn originals(start: &Start) -> &[Borrowed] {
-    start.ledger.as_ref().and_then(|ledger| ledger.fork.as_ref()).map_or(&[], |fork| &fork.originals)
+    start.ledger.fork.as_ref().map_or(&[], |fork| &fork.originals)
 }
 
 /// Whether a send to `W`, `W[*]`, `W[2]` or `W[2..5]` reaches this role.

@@ -33,7 +33,7 @@ impl Requests {
         Requests {
             port,
             progress: Progress::new(start.stable_keys),
-            backlog: Backlog::new(start.matching().and_then(|matching| matching.recorded.clone())),
+            backlog: Backlog::new(start.ledger.matching.recorded.clone()),
             pauses_on_change: false,
             child_priority: None,
             has_signed: false,

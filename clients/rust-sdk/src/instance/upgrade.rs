@@ -9,7 +9,7 @@ const MEMO: &str = "edition/3";
 
 /// Is called when the role starts, and at each call of `checkpoint`.
 pub(crate) fn follow(instance: &Instance, state: &mut State) {
-    if state.rules == Rules::CURRENT || !instance.start.has_stops() {
+    if state.rules == Rules::CURRENT {
         return;
     }
     let calls = state.requests.progress.checkpoint_calls();

@@ -17,7 +17,7 @@ impl Uuids {
     /// The suffix of the text from which the UUID with this number derives.
     pub(crate) fn draw(&mut self, number: u64, start: &Start, requests: &mut Requests, lineage: &Lineage) -> String {
         let is_new = requests.progress.note_uuid(number);
-        let Some(ledger) = start.ledger.as_ref().filter(|_| start.matching().is_some()) else { return String::new() };
+        let ledger = &start.ledger;
         let moment = (requests.progress.calls(), lineage.answers);
         if is_new && self.moment.replace(moment) != Some(moment) {
             let is_own = ledger.uuids.borrowed.is_some_and(|last| number > last) && lineage.original(start).is_none();

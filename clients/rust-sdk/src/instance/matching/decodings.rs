@@ -49,9 +49,7 @@ pub(crate) fn decode<T: Decode>(
     payload: &Payload,
 ) -> Result<T, Error> {
     let decoded = payload.decode::<T>();
-    if instance.start.matching().is_some() {
-        check(instance, source, what, payload, decoded.as_ref().map(|_| T::mismatch(payload)))?;
-    }
+    check(instance, source, what, payload, decoded.as_ref().map(|_| T::mismatch(payload)))?;
     if decoded.is_ok() && matches!(source, Source::Input | Source::Foreign(_) | Source::Signal(..)) {
         renames::check::<T>(what, payload);
     }
@@ -70,7 +68,7 @@ fn check(
     let id = if let Source::Foreign(id) | Source::Signal(id, _) = source { id } else { what };
     let key = format!("decoded/{:x}/{:x}", digest(id), digest(&payload.data));
     let memo = state.memos.get(&key);
-    let is_unsigned = instance.start.matching().is_some_and(|matching| matching.unsigned);
+    let is_unsigned = instance.start.ledger.matching.unsigned;
     let first = match source {
         Source::Input => {
             memo.or((state.decodings.is_rebuilt.is_some() || backlog.is_outstanding(0)).then_some(UNKNOWN))

@@ -10,17 +10,15 @@ const SUBJECT_BYTES: usize = 900;
 const PROBLEM_BYTES: usize = 8000;
 
 pub(crate) struct Memos {
-    /// `None` below feature level 8.
-    port: Option<Port>,
+    port: Port,
     values: BTreeMap<String, String>,
     /// Why the replay differs. The instance fails with it, whatever its role does next.
     pub(crate) difference: Option<String>,
 }
 
 impl Memos {
-    pub(crate) fn new(port: &Port, matching: Option<&Matching>) -> Self {
-        let values = matching.map_or_default(|matching| matching.memos.clone());
-        Memos { port: matching.map(|_| port.clone()), values, difference: None }
+    pub(crate) fn new(port: &Port, matching: &Matching) -> Self {
+        Memos { port: port.clone(), values: matching.memos.clone(), difference: None }
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
@@ -29,13 +27,13 @@ impl Memos {
 
     /// Unless it is `lasting`, the role's next checkpoint deletes it. The first value of a key wins.
     pub(crate) fn put(&mut self, key: &str, value: String, lasting: bool) {
-        let Some(port) = self.port.as_ref().filter(|_| self.difference.is_none() && self.get(key).is_none()) else {
+        if self.difference.is_some() || self.get(key).is_some() {
             return;
-        };
+        }
         if lasting {
             self.values.insert(key.to_owned(), value.clone());
         }
-        port.write(ToAgent::Memo { key: key.to_owned(), value, lasting, disputed: false });
+        self.port.write(ToAgent::Memo { key: key.to_owned(), value, lasting, disputed: false });
     }
 
     pub(crate) fn stop(&mut self, problem: &str) {
@@ -45,8 +43,8 @@ impl Memos {
     /// Pauses the session at a signal of the wrong type, unless an operator has discarded that signal.
     pub(crate) fn hold_signal(&mut self, number: u64, problem: &str) {
         let key = format!("mistyped/{number}");
-        if let Some(port) = self.port.as_ref().filter(|_| self.difference.is_none() && self.get(&key).is_none()) {
-            port.write(ToAgent::Memo { key, value: String::new(), lasting: false, disputed: true });
+        if self.difference.is_none() && self.get(&key).is_none() {
+            self.port.write(ToAgent::Memo { key, value: String::new(), lasting: false, disputed: true });
             self.stop(problem);
         }
     }
@@ -54,8 +52,8 @@ impl Memos {
     /// Stops the replay, unless an operator has accepted this difference.
     pub(crate) fn dispute(&mut self, subject: &str, problem: &str) {
         let key = format!("accepted/{}", shortened(subject, SUBJECT_BYTES));
-        if let Some(port) = self.port.as_ref().filter(|_| self.difference.is_none() && self.get(&key).is_none()) {
-            port.write(ToAgent::Memo { key, value: String::new(), lasting: false, disputed: true });
+        if self.difference.is_none() && self.get(&key).is_none() {
+            self.port.write(ToAgent::Memo { key, value: String::new(), lasting: false, disputed: true });
             self.stop(&format!("{problem}, or continue regardless with `rekindle session resume --accept-changes`"));
         }
     }

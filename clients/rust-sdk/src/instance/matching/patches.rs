@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_answers_to_the_patches_of_a_protocol_always_hold() {
-        let memos = &mut Memos::new(&Outbox::channel().0.to(1), Some(&Matching::default()));
+        let memos = &mut Memos::new(&Outbox::channel().0.to(1), &Matching::default());
         memos.put("patch/on", "0/0".to_owned(), true);
         memos.put("patch/off", "4294967295/0".to_owned(), true);
         note_other_code(memos);
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn after_a_checkpoint_of_other_code_only_its_own_patches_are_true() {
-        let memos = &mut Memos::new(&Outbox::channel().0.to(1), Some(&Matching::default()));
+        let memos = &mut Memos::new(&Outbox::channel().0.to(1), &Matching::default());
         let mut patches = Patches::default();
         assert!(patches.is_patched("old", false, true, memos));
         note_other_code(memos);
