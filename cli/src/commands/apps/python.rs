@@ -1,6 +1,7 @@
 //! Runs `rekindle test` and `protocol codegen` for Python apps, by starting the Python package, which implements them.
 
 use std::ffi::OsStr;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
@@ -9,7 +10,6 @@ use rekindle_console::apps::target::Target;
 use rekindle_console::terminal::output::Output;
 use rekindle_console::{exit, protocols};
 use serde::Serialize;
-use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::{read_payload, refuse_flags};
@@ -63,7 +63,8 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
     })
 }
 
-pub(in crate::commands) fn codegen(args: &ProtocolCodegen, output: &Output) -> Result<()> {
+/// Returns the name of the generated file, and its code.
+pub(in crate::commands) fn codegen(args: &ProtocolCodegen) -> Result<(PathBuf, String)> {
     let flags =
         [("--role", args.role.is_some()), ("--mode", args.mode.is_some()), ("--include", !args.include.is_empty())];
     refuse_flags(&flags, "`--lang python-app` generates the states of all roles")?;
@@ -83,11 +84,5 @@ pub(in crate::commands) fn codegen(args: &ProtocolCodegen, output: &Output) -> R
     })?;
     let stem = args.file.file_stem().unwrap_or_default().to_string_lossy();
     let name = format!("{}_states.py", stem.replace(|char: char| !char.is_alphanumeric(), "_"));
-    let Some(directory) = &args.directory else {
-        return output.value(&json!({"file": name, "code": code}), |_| code.clone());
-    };
-    let file = directory.join(name);
-    rekindle_files::rewrite(&file, &code, rekindle_files::UserFile::Source)
-        .with_context(|| format!("cannot write {}", file.display()))?;
-    output.value(&json!({"file": file.to_string_lossy()}), |_| file.display().to_string())
+    Ok((name.into(), code))
 }

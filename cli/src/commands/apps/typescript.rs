@@ -51,7 +51,8 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
     Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-pub(in crate::commands) fn codegen(args: &ProtocolCodegen, output: &Output) -> Result<()> {
+/// Returns the name of the generated file, and its code.
+pub(in crate::commands) fn codegen(args: &ProtocolCodegen) -> Result<(PathBuf, String)> {
     let flags = [("--role", args.role.is_some()), ("--mode", args.mode.is_some())];
     refuse_flags(&flags, "`--lang typescript` generates the states of all roles")?;
     if !rekindle_files::has_extension(&args.file, "scr") {
@@ -64,11 +65,5 @@ pub(in crate::commands) fn codegen(args: &ProtocolCodegen, output: &Output) -> R
     let source = args.file.file_name().unwrap_or_default().to_string_lossy();
     let code = typescript::module(&network, &source, args.types.as_deref());
     let name = format!("{}.states.ts", args.file.file_stem().unwrap_or_default().display());
-    let Some(directory) = &args.directory else {
-        return output.value(&json!({"file": name, "code": code}), |_| code.clone());
-    };
-    let file = directory.join(name);
-    rekindle_files::rewrite(&file, &code, rekindle_files::UserFile::Source)
-        .with_context(|| format!("cannot write {}", file.display()))?;
-    output.value(&json!({"file": file.to_string_lossy()}), |_| file.display().to_string())
+    Ok((name.into(), code))
 }

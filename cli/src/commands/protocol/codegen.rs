@@ -7,6 +7,7 @@ use rekindle_console::deployment::DeploymentFile;
 use rekindle_console::exit;
 use rekindle_console::protocols;
 use rekindle_console::terminal::output::{Output, shown};
+use rekindle_files::UserFile;
 use rekindle_protocol::codegen::{self, Language, Request, Types};
 use rekindle_protocol::image::Image;
 use rekindle_protocol::network::folded;
@@ -14,6 +15,7 @@ use rekindle_protocol::recovery::policy::Mode;
 use serde::Serialize;
 
 use crate::args::{CodeLanguage, ProtocolCodegen};
+use crate::commands::apps::{python, typescript};
 
 /// The input of the code generator.
 struct Source {
@@ -30,12 +32,21 @@ pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
         #[serde(skip_serializing_if = "Option::is_none")]
         code: Option<String>,
     }
-    let language = match args.lang {
-        CodeLanguage::Python => Language::Python,
-        CodeLanguage::Rust => Language::Rust,
-        CodeLanguage::PythonApp => return crate::commands::apps::python::codegen(args, output),
-        CodeLanguage::Typescript => return crate::commands::apps::typescript::codegen(args, output),
+    let ((file, code), kind) = match args.lang {
+        CodeLanguage::Python => (of_role(args, Language::Python)?, UserFile::ChangedSource),
+        CodeLanguage::Rust => (of_role(args, Language::Rust)?, UserFile::ChangedSource),
+        CodeLanguage::PythonApp => (python::codegen(args)?, UserFile::Source),
+        CodeLanguage::Typescript => (typescript::codegen(args)?, UserFile::Source),
     };
+    let Some(folder) = &args.directory else {
+        return output.value(&Written { file, code: Some(code) }, |written| written.code.clone().unwrap_or_default());
+    };
+    let file = folder.join(file);
+    rekindle_files::rewrite(&file, &code, kind).with_context(|| format!("cannot write {}", file.display()))?;
+    output.value(&Written { file, code: None }, |written| written.file.display().to_string())
+}
+
+fn of_role(args: &ProtocolCodegen, language: Language) -> Result<(PathBuf, String)> {
     let name = args.role.as_deref().unwrap_or_default();
     let is_deployment = rekindle_files::has_extension(&args.file, "toml");
     let Source { image, types, modes } = if is_deployment { from_deployment(args)? } else { from_module(args)? };
@@ -45,14 +56,7 @@ pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
     };
     let request = Request { role, language, mode: modes[role.index()], command: &command(args)? };
     let code = codegen::generate(&image, &types, &request).context("a role has a machine")?;
-    let file = PathBuf::from(codegen::module_name(&image, role)).with_extension(language.extension());
-    let Some(folder) = &args.directory else {
-        return output.value(&Written { file, code: Some(code) }, |written| written.code.clone().unwrap_or_default());
-    };
-    let file = folder.join(file);
-    rekindle_files::rewrite(&file, &code, rekindle_files::UserFile::ChangedSource)
-        .with_context(|| format!("cannot write {}", file.display()))?;
-    output.value(&Written { file, code: None }, |written| written.file.display().to_string())
+    Ok((PathBuf::from(codegen::module_name(&image, role)).with_extension(language.extension()), code))
 }
 
 fn from_deployment(args: &ProtocolCodegen) -> Result<Source> {
