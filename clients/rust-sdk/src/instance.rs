@@ -357,7 +357,7 @@ impl Instance {
         values: &[(&str, Option<&serde_json::Value>)],
         varies: &[String],
     ) -> Option<Box<RequestSignature>> {
-        if !self.start.takes_signatures() {
+        if self.start.ledger.nondeterministic {
             return None;
         }
         state.requests.has_signed = true;
@@ -382,7 +382,7 @@ impl Instance {
         about: Option<Box<RequestSignature>>,
         end: Option<WaitEnd>,
     ) -> Option<Box<RequestSignature>> {
-        if !state.rules.signs_waits || !self.start.takes_signatures() {
+        if !state.rules.signs_waits || self.start.ledger.nondeterministic {
             return about;
         }
         Some(signatures::of_wait(about, end, state.requests.pauses_on_change).into())

@@ -23,7 +23,7 @@ pub fn labels() -> Result<BTreeMap<String, String>, Error> {
 
 /// `used` names the call that needs them.
 pub(crate) fn of<'a>(start: &'a Start, used: &str) -> Result<&'a BTreeMap<String, String>, Error> {
-    start.labels().ok_or_else(|| Error::new(ErrorKind::Usage, format!("`{used}` needs feature level 12")))
+    start.ledger.labels.as_ref().ok_or_else(|| Error::new(ErrorKind::Usage, format!("`{used}` needs feature level 12")))
 }
 
 pub(crate) fn check(key: &str, value: &str) -> Result<(), Error> {
@@ -42,6 +42,6 @@ pub(crate) fn check_all(labels: &BTreeMap<String, String>) -> Result<(), Error> 
 
 /// A span within that of a role. The default subscriber prints fields as text, which no erasure reaches, so its level is below the default.
 pub(crate) fn span(start: &Start, role: &Span) -> Span {
-    let Some(labels) = start.labels().filter(|labels| !labels.is_empty()) else { return Span::none() };
+    let Some(labels) = start.ledger.labels.as_ref().filter(|labels| !labels.is_empty()) else { return Span::none() };
     tracing::debug_span!(target: "rekindle::labels", parent: role, "labels", labels = %serde_json::json!(labels))
 }

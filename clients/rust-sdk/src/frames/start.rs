@@ -38,17 +38,6 @@ pub(crate) struct Start {
     pub(crate) ledger: Box<Ledger>,
 }
 
-impl Start {
-    /// `None` below feature level 12.
-    pub(crate) fn labels(&self) -> Option<&BTreeMap<String, String>> {
-        self.ledger.labels.as_ref()
-    }
-
-    pub(crate) fn takes_signatures(&self) -> bool {
-        !self.ledger.nondeterministic
-    }
-}
-
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Ledger {
@@ -57,12 +46,12 @@ pub(crate) struct Ledger {
     pub(crate) settle: Option<Settle>,
     pub(crate) fork: Option<Fork>,
     pub(crate) uuids: UuidInfo,
-    nondeterministic: bool,
+    pub(crate) nondeterministic: bool,
     /// That of the session.
     pub(crate) priority: i32,
     pub(crate) scheduled_at: Option<u64>,
-    /// Those with which the session started.
-    labels: Option<BTreeMap<String, String>>,
+    /// Those with which the session started. `None` below feature level 12.
+    pub(crate) labels: Option<BTreeMap<String, String>>,
     pub(crate) matching: Matching,
     /// Identifies the session in `late`.
     pub(crate) reference: u64,

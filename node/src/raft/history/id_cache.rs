@@ -51,7 +51,6 @@ impl Block {
 pub(super) struct IdCache {
     /// By the upper end of their ranges, which are disjoint.
     blocks: BTreeMap<Generation, Arc<Block>>,
-    bytes: u64,
     /// The number of writes to summaries so far. A block that was read during one is not cached.
     writes: u64,
 }
@@ -68,24 +67,17 @@ impl IdCache {
         for session in writes.records.range(..SUMMARIES_END.to_vec()).filter_map(|(key, _)| summary_generation(key)) {
             self.writes += 1;
             if let Some((newest, _)) = self.block_of(session) {
-                self.remove(newest);
+                self.blocks.remove(&newest);
             }
         }
     }
 
-    fn remove(&mut self, newest: Generation) {
-        self.bytes -= self.blocks.remove(&newest).map_or(0, |block| block.bytes());
-    }
-
     fn insert(&mut self, newest: Generation, block: Arc<Block>, max_bytes: u64) {
-        while let Some((&overlapping, _)) = self.blocks.range(block.oldest..).next().filter(|it| it.1.oldest <= newest)
-        {
-            self.remove(overlapping);
-        }
-        self.bytes += block.bytes();
+        self.blocks.retain(|its_newest, other| *its_newest < block.oldest || other.oldest > newest);
         self.blocks.insert(newest, block);
-        while let Some((&oldest, _)) = self.blocks.first_key_value().filter(|_| self.bytes > max_bytes) {
-            self.remove(oldest);
+        let mut bytes: u64 = self.blocks.values().map(|block| block.bytes()).sum();
+        while bytes > max_bytes {
+            bytes -= self.blocks.pop_first().map_or(bytes, |(_, block)| block.bytes());
         }
     }
 }
