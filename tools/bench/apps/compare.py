@@ -7,7 +7,7 @@ import tempfile
 import time
 
 from goals import GOALS, print_table
-from harness import sandbox
+from harness import sandbox, versions
 
 SYSTEMS = ("rekindle", "dbos", "dbos-sqlite", "ray", "temporal", "temporal-local")
 
@@ -40,6 +40,9 @@ def main() -> int:
         parser.error("--repeats, --seconds, --kills and --waiting must be positive")
     if "rekindle" in options.systems:
         sandbox.require_build(parser, options.rekindle, options.sdk)
+
+    for system in options.systems:
+        print(f"{system}: {versions.describe(system, options)}", flush=True)
 
     succeeded, started = True, time.monotonic()
     with tempfile.NamedTemporaryFile() as scratch:

@@ -2,7 +2,6 @@
 """DBOS on one PostgreSQL server with `fsync` and `synchronous_commit` on, or on SQLite. Workflows run in the client's process."""
 
 import asyncio
-import glob
 import json
 import os
 import shutil
@@ -16,7 +15,7 @@ from pathlib import Path
 
 from dbos import DBOS, SetWorkflowID
 
-from harness import processes
+from harness import processes, versions
 from programs import work
 from systems.base import Approve, Conversation, Stop, System, unique
 
@@ -96,7 +95,7 @@ def launch(executor: str, queues: list[str], database_url: str = POSTGRES_URL) -
 
 class Dbos(System):
     async def start(self) -> None:
-        binaries = max(glob.glob("/usr/lib/postgresql/*/bin"))
+        binaries = versions.postgres_binaries()
         os.mkdir("postgres")
         shutil.chown("postgres", "postgres")
         initdb = [f"{binaries}/initdb", "--auth=trust", "--no-sync", "postgres"]
