@@ -408,8 +408,8 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
             let may_be_lost = plan.options.undo.is_some() && !is_always_taken;
             let (id, answer) = {
                 let state = &mut *instance.enter("step")?;
-                plan.options.ledger =
-                    Some(signature.describe(&plan.options, &instance.start, &instance.registry, &state.callbacks));
+                let call = signature.describe(&plan.options, &instance.start, &instance.registry, &state.callbacks);
+                plan.options.ledger = Some(Box::new(call));
                 plan.options.is_protected = state.protects_call();
                 let is_guarded = state.memos.get(nested_limits::MEMO).is_some();
                 plan.options.nested_limits = if is_guarded { NestedLimits::Refuse } else { NestedLimits::Warn };

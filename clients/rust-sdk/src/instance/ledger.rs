@@ -54,7 +54,7 @@ impl Signature {
         start: &Start,
         registry: &Registry,
         own_tokens: &BTreeSet<String>,
-    ) -> Box<LedgerCall> {
+    ) -> LedgerCall {
         let opaque = self.hides_values || self.values.contains(&None);
         let mut hasher = blake3::Hasher::new();
         hasher.update(self.code.as_bytes());
@@ -67,7 +67,7 @@ impl Signature {
         }
         // A future that fails skips its calls, unseen by the SDK, so this call may have the key of one of them.
         let unordered = options.arguments.is_some();
-        Box::new(LedgerCall {
+        LedgerCall {
             request: hasher.finalize().to_hex()[..24].to_owned(),
             opaque,
             unordered,
@@ -75,7 +75,7 @@ impl Signature {
             readonly: self.is_readonly,
             tokens: tokens.into_iter().take(MAX_TOKENS).collect(),
             intent: self.intent(options, registry, if start.exposed { INTENT_BYTES } else { REWIND_INTENT_BYTES }),
-        })
+        }
     }
 
     fn intent(&self, options: &Options, registry: &Registry, limit_bytes: usize) -> Option<String> {
