@@ -39,7 +39,7 @@ PATCHES = {
 # These use `setattr` or `vars` only to store data, or on objects that they have created.
 ASSIGNMENTS = (
     "ai/failures codecs/exceptions codecs/functions connections langgraph/policies langgraph/tasks steps "
-    "worker/steps/snapshots worker/template/identity workflows"
+    "testing/runner worker/steps/snapshots worker/template/identity workflows"
 )
 
 MODULES = {"ast": "syntax trees", "dis": "syntax trees", "tokenize": "syntax trees", "ctypes": "ctypes"}
