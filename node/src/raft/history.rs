@@ -17,7 +17,7 @@
 pub(crate) mod catch_up;
 mod changes;
 pub(super) mod fragments;
-mod id_cache;
+pub(crate) mod listing_cache;
 pub(super) mod lookups;
 pub(crate) mod offloaded;
 pub(crate) mod pages;
@@ -41,7 +41,7 @@ use rekindle_statemachine::ids::SessionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use self::id_cache::IdCache;
+use self::listing_cache::ListingCache;
 use self::residue::Residue;
 use self::search_index::Terms;
 use super::store::log_store::corrupt;
@@ -80,7 +80,7 @@ pub(crate) struct HistoryStore {
     /// Whether a complete index has the terms for relatives and workflows, which releases before feature level 12 do not write.
     has_all_terms: Arc<AtomicBool>,
     terms: Terms,
-    ids: Arc<std::sync::Mutex<IdCache>>,
+    listings: Arc<std::sync::Mutex<ListingCache>>,
     sweeps: Arc<offloaded::Sweeps>,
 }
 
@@ -139,7 +139,7 @@ impl HistoryStore {
             is_indexed,
             has_all_terms: Arc::default(),
             terms: Terms(hash_key),
-            ids: Arc::default(),
+            listings: Arc::default(),
             sweeps: Arc::default(),
         })
     }
@@ -215,7 +215,7 @@ impl HistoryStore {
 
     /// Writes the operations that store `writes`, without a sync.
     async fn write(&self, ops: Vec<Op>, writes: &Writes) -> io::Result<()> {
-        self.writer.write(ops, Durability::Buffered).await.map(|()| lock(&self.ids).invalidate(writes))
+        self.writer.write(ops, Durability::Buffered).await.map(|()| lock(&self.listings).invalidate(writes))
     }
 
     /// The finished session with this id. The answer is at least as recent as `apps`.

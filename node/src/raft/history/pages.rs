@@ -14,6 +14,7 @@ use super::offloaded::Census;
 use super::{END_KEY, HistoryStore, key_after, merge};
 use crate::raft::store::log_store::corrupt;
 use crate::raft::types::EntryBytes;
+use crate::runtime::lock;
 use crate::state::history_buffer::{PREFIX, TABLE, listed_op, on_disk};
 use crate::storage::Op;
 
@@ -29,7 +30,10 @@ impl HistoryStore {
     pub(super) async fn import(&self, page: &[u8]) -> io::Result<()> {
         let (puts, progress) = (puts(page)?, self.progress.lock().await);
         // A node that has reached level 6 is ahead of a leader that still sends these pages.
-        if progress.marks.is_some() { Ok(()) } else { self.writer.commit(puts).await }
+        if progress.marks.is_some() {
+            return Ok(());
+        }
+        self.writer.commit(puts).await.map(|()| lock(&self.listings).clear())
     }
 
     /// The pages of the history as it is now, whatever is applied later. The caller holds the lock of the state, which has `apps`.

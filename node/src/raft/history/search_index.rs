@@ -16,9 +16,8 @@ use rekindle_statemachine::apps::provenance::{ancestor_ids, possible_ancestors, 
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
 
-use super::id_cache::BLOCK_SIZE;
+use super::listing_cache::Sieve;
 use super::{HistoryStore, key_after, residue};
-use crate::runtime::lock;
 use crate::state::history_buffer::{KeyRange, Writes, op};
 use crate::storage::Op;
 
@@ -27,8 +26,6 @@ pub(super) const INDEX: [u8; 2] = [u8::MAX, 2];
 const READ_AHEAD: usize = 256;
 /// The number of earlier summaries that are indexed in one write. Flushes wait for it.
 const BACKFILL_BATCH_SIZE: usize = 2_048;
-/// Beside other filters, a search reads one block of ids for this many candidates, which takes about as long as reading those.
-const CANDIDATES_PER_BLOCK: usize = BLOCK_SIZE / 8;
 
 /// The common prefix of a term's keys.
 struct Term(Vec<u8>);
@@ -146,46 +143,13 @@ impl Postings {
     }
 }
 
-/// The sessions whose id contains a text, newest first.
-struct IdMatches {
-    text: String,
-    ahead: VecDeque<Generation>,
-    /// The newest session of the blocks that were not searched yet.
-    unsearched: Option<Generation>,
-    /// The number of candidates so far whose ids were not cached.
-    misses: usize,
-    /// The number of blocks that were read from the disk.
-    blocks_read: usize,
-}
-
-impl IdMatches {
-    fn seek(&mut self, store: &HistoryStore, newest: Generation, is_alone: bool) -> io::Result<Option<Generation>> {
-        self.ahead.drain(..self.ahead.partition_point(|session| *session > newest));
-        while let Some(from) = self.unsearched.min(Some(newest)).filter(|_| self.ahead.is_empty()) {
-            let cached = lock(&store.ids).block_of(from).map(|(_, block)| block);
-            let is_cached = cached.is_some();
-            self.misses += usize::from(!is_cached);
-            let block = match cached {
-                Some(block) => block,
-                None if is_alone || self.misses.is_multiple_of(CANDIDATES_PER_BLOCK) => store.read_ids(from)?,
-                None => return Ok(Some(from)),
-            };
-            self.blocks_read += usize::from(!is_cached);
-            // After a read from the disk, the search gets a candidate with which to check its limits.
-            let last = (!is_cached).then_some(block.oldest);
-            self.ahead.extend(block.matches(&self.text).filter(|session| *session <= from).chain(last));
-            self.unsearched = block.oldest.0.checked_sub(1).map(Generation);
-        }
-        Ok(self.ahead.front().copied())
-    }
-}
-
 /// The sessions that may match a filter.
 pub(crate) struct Candidates<'a> {
     store: &'a HistoryStore,
     /// A session must have one term of each clause.
     clauses: Vec<Vec<Postings>>,
-    id_matches: Option<IdMatches>,
+    request: &'a v1::AppListRequest,
+    pub(crate) sieve: Sieve,
     /// The candidates without terms, such as the sessions that were not flushed when the search began.
     others: BTreeSet<Generation>,
 }
@@ -194,11 +158,6 @@ impl Candidates<'_> {
     /// Adds a session that was found by its id, for which the index has no term.
     pub(crate) fn extend(&mut self, session: Option<Generation>) {
         self.others.extend(session);
-    }
-
-    /// About how many summaries were read to find candidates since the last call.
-    pub(crate) fn take_reads(&mut self) -> usize {
-        self.id_matches.as_mut().map_or(0, |it| std::mem::take(&mut it.blocks_read) * BLOCK_SIZE)
     }
 
     /// Returns `newest` if it is a candidate, and otherwise an older generation, with no candidate in between. `None` if none is left.
@@ -211,17 +170,20 @@ impl Candidates<'_> {
                 bound = bound.max(postings.seek(self.store, from)?);
             }
         }
-        // The next call may be for a session above `bound`, so the ids must not be skipped that far.
-        if let Some(matches) = self.id_matches.as_mut().filter(|_| bound == Some(newest)) {
-            bound = matches.seek(self.store, newest, self.clauses.is_empty())?;
+        let v1::AppListRequest { search, version, roots, until_ms, .. } = self.request;
+        let is_filtered =
+            !(search.is_empty() && version.is_empty()) || *roots || *until_ms > 0 || self.request.needs_end();
+        // The next call may be for a session above `bound`, so the sieve must not skip that far.
+        if bound == Some(newest) && (is_filtered || self.clauses.is_empty()) {
+            bound = self.sieve.seek(self.store, self.request, newest, self.clauses.is_empty())?;
         }
         Ok(bound.max(self.others.range(..=newest).next_back().copied()))
     }
 }
 
 impl HistoryStore {
-    /// `None` if the request has no indexed filter, or the index is incomplete. An empty `workflow` stands for the whole app.
-    pub(crate) fn candidates(&self, request: &v1::AppListRequest, workflow: &str) -> Option<Candidates<'_>> {
+    /// An empty `workflow` stands for the whole app. An incomplete index narrows nothing.
+    pub(crate) fn candidates<'a>(&'a self, request: &'a v1::AppListRequest, workflow: &str) -> Candidates<'a> {
         let has_all_terms = self.has_all_terms.load(Ordering::Acquire);
         let app = if has_all_terms && !workflow.is_empty() {
             Some(self.terms.workflow(&request.app, workflow))
@@ -239,23 +201,11 @@ impl HistoryStore {
         let runs = request.runs_of.iter().map(|id| self.terms.earlier_run(id));
         let relations = runs.chain(request.descendants_of.iter().map(|id| self.terms.descendant(id)));
         let relations = relations.filter(|_| has_all_terms).map(Postings::new).collect();
-        let clauses: Vec<_> = single.chain([statuses, relations]).filter(|clause| !clause.is_empty()).collect();
-        let id_matches = (!request.search.is_empty()).then(|| IdMatches {
-            text: request.search.to_ascii_lowercase(),
-            ahead: VecDeque::new(),
-            unsearched: Some(Generation(u64::MAX)),
-            misses: 0,
-            blocks_read: 0,
-        });
-        ((!clauses.is_empty() || id_matches.is_some()) && self.is_indexed.load(Ordering::Acquire)).then(|| {
-            let buffered = self.buffer().range(&[], &SUMMARIES_END).records;
-            Candidates {
-                store: self,
-                clauses,
-                id_matches,
-                others: buffered.keys().filter_map(|it| summary_generation(it)).collect(),
-            }
-        })
+        let is_indexed = self.is_indexed.load(Ordering::Acquire);
+        let clauses = single.chain([statuses, relations]).filter(|clause| is_indexed && !clause.is_empty()).collect();
+        let buffered = self.buffer().range(&[], &SUMMARIES_END).records;
+        let others = buffered.keys().filter_map(|it| summary_generation(it)).collect();
+        Candidates { store: self, clauses, request, sieve: Sieve::default(), others }
     }
 
     /// The writes that index the next summaries on disk, and the key after them. Blocks.

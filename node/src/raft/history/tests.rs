@@ -254,8 +254,8 @@ async fn the_keys_of_a_deleted_session_are_scrubbed_once_even_after_a_restart() 
     assert_eq!(scrubbed(&open(disk, 3).await).await, [7]);
 }
 
-fn summary(session: Generation, id: &str, app: &str) -> Vec<u8> {
-    let summary = Summary {
+fn summary(session: Generation, id: &str, app: &str) -> Summary {
+    Summary {
         id: SessionId(id.to_owned()),
         generation: session,
         app: app.to_owned(),
@@ -276,25 +276,27 @@ fn summary(session: Generation, id: &str, app: &str) -> Vec<u8> {
         erased_blobs: Vec::new(),
         erased_at: 0,
         versions: BTreeMap::new(),
-    };
-    rekindle_statemachine::codec::versioned(1, &summary)
+    }
 }
 
-fn write_summary(store: &HistoryStore, session: Generation, value: Option<Vec<u8>>) {
+fn write_summary(store: &HistoryStore, session: Generation, summary: Option<Summary>) {
     let index = applied(store) + 1;
     let key = history::summary_key(session);
-    let write = match value {
-        Some(value) => HistoryWrite::Put { key, value },
+    let write = match summary {
+        Some(summary) => HistoryWrite::Put { key, value: rekindle_statemachine::codec::versioned(1, &summary) },
         None => HistoryWrite::Delete { key },
     };
     store.buffer().push(index, write);
     store.replica.pass(index);
 }
 
-/// The candidates up to `newest`, and about how many summaries were read to find them.
+/// The candidates up to `newest`, and how many summaries were read to find them.
 fn search(store: &HistoryStore, text: &str, app: &str, newest: Generation) -> (Vec<Generation>, usize) {
-    let request = v1::AppListRequest { search: text.to_owned(), app: app.to_owned(), ..Default::default() };
-    let mut candidates = store.candidates(&request, "").expect("a complete index");
+    list(store, &v1::AppListRequest { search: text.to_owned(), app: app.to_owned(), ..Default::default() }, newest)
+}
+
+fn list(store: &HistoryStore, request: &v1::AppListRequest, newest: Generation) -> (Vec<Generation>, usize) {
+    let mut candidates = store.candidates(request, "");
     let mut found = Vec::new();
     let mut next = Some(newest);
     while let Some(from) = next
@@ -303,7 +305,7 @@ fn search(store: &HistoryStore, text: &str, app: &str, newest: Generation) -> (V
         found.extend((session == from).then_some(session));
         next = session.0.checked_sub(u64::from(session == from)).map(Generation);
     }
-    (found, candidates.take_reads())
+    (found, candidates.sieve.reads)
 }
 
 async fn open_indexed() -> HistoryStore {
@@ -373,6 +375,32 @@ async fn a_repeated_search_reads_only_its_matches_and_the_newest_ids() {
         finish(number).await;
         let (found, reads) = search(&store, &format!("-{number}-"), "", all);
         assert!(found.contains(&Generation(number * 5)));
-        assert!(reads <= 4 * id_cache::BLOCK_SIZE, "{reads} summaries were read");
+        assert!(reads <= 4 * listing_cache::BLOCK_SIZE, "{reads} summaries were read");
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_listing_by_end_version_or_roots_reads_only_its_matches() {
+    let store = open_indexed().await;
+    for number in 1..=200 {
+        let session = Generation(number);
+        let mut summary = summary(session, &format!("parent:role:{number}"), "shop");
+        summary.finished = Some(EntryTime(if number == 3 { 9_000 } else { number }));
+        summary.versions.insert(String::new(), if number == 50 { "v2" } else { "v1" }.to_owned());
+        summary.versions.extend((number == 60).then(|| ("bank".to_owned(), "b7".to_owned())));
+        summary.labels.extend((number != 70).then(|| ("parent".to_owned(), "parent".to_owned())));
+        write_summary(&store, session, Some(summary));
+    }
+    store.flush().await.expect("written");
+    let all = Generation(u64::MAX);
+    assert_eq!(list(&store, &v1::AppListRequest::default(), all).1, 200);
+    let of_version = |version: &str| v1::AppListRequest { version: version.to_owned(), ..Default::default() };
+    for (request, session) in [
+        (v1::AppListRequest { ended_since_ms: 1_000, ..Default::default() }, 3),
+        (of_version("v2"), 50),
+        (of_version("bank=b7"), 60),
+        (v1::AppListRequest { roots: true, app: "shop".to_owned(), ..Default::default() }, 70),
+    ] {
+        assert_eq!(list(&store, &request, all), (vec![Generation(session)], 0));
     }
 }

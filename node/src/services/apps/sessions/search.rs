@@ -11,20 +11,18 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::View;
 use rekindle_statemachine::access::{Access, Permission};
-use rekindle_statemachine::apps::history::{self, SUMMARIES_END};
 use rekindle_statemachine::apps::provenance::{
     ORIGINAL_LABEL, PARENT_LABEL, Provenance, Relatives, Starter, ancestor_ids, is_cluster_label, parent_id,
     possible_ancestors,
 };
-use rekindle_statemachine::apps::revision::rollout::DEFAULT_VERSION;
 use rekindle_statemachine::apps::summary::{Status, Summary};
-use rekindle_statemachine::apps::{Apps, Retrying};
+use rekindle_statemachine::apps::{Apps, Retrying, history};
 use rekindle_statemachine::ids::{Generation, SessionId};
 
 use self::shortlist::Shortlist;
 use super::{lookup, stored, waiting};
 use crate::raft::history::HistoryStore;
-use crate::raft::history::search_index::Candidates;
+use crate::raft::history::listing_cache::has_version;
 use crate::services::apps::workers::awaited::Workforce;
 use crate::services::apps::workers::status;
 use crate::services::cluster::history::unreadable;
@@ -35,8 +33,6 @@ const DEFAULT_PAGE: usize = 100;
 const MAX_PAGE: usize = 1_000;
 /// Maximum number of sessions that one call reads from each source. A search that cannot use an index thus takes several short calls.
 const MAX_EXAMINED: usize = 200_000;
-/// Summaries that a scan reads at once.
-const SCAN_BATCH_SIZE: usize = 1_000;
 
 pub(crate) async fn sessions(
     cluster: &ClusterService,
@@ -233,16 +229,6 @@ impl Search {
         text.is_empty() || id.0.as_bytes().windows(text.len()).any(|part| part.eq_ignore_ascii_case(text))
     }
 
-    fn matches_version(&self, named: impl FnOnce() -> BTreeMap<String, String>) -> bool {
-        let wanted = self.request.version.as_str();
-        if wanted.is_empty() {
-            return true;
-        }
-        let named = named();
-        let version_of = |role: &str| named.get(role).map_or(DEFAULT_VERSION, String::as_str);
-        version_of("") == wanted || wanted.split_once('=').is_some_and(|(role, version)| version_of(role) == version)
-    }
-
     fn unfinished(&self, shortlist: &Shortlist) -> Matches {
         let mut found = Matches::default();
         if !self.wants(false) {
@@ -270,7 +256,8 @@ impl Search {
                     .as_ref()
                     .is_none_or(|it| !it.awaited_by(session, self.apps.spec_of(session)).is_empty())
                 && let Some(revision) = revision.seen_by(session)
-                && self.matches_version(|| session.binding.named_versions(&revision.spec))
+                && (self.request.version.is_empty()
+                    || has_version(&session.binding.named_versions(&revision.spec), &self.request.version))
             {
                 found.sessions.push(Summary::of(session, &revision));
             }
@@ -302,19 +289,10 @@ impl Search {
     }
 
     fn finished(&self, store: &HistoryStore, newest: Generation) -> io::Result<Matches> {
-        match store.candidates(&self.request, &self.workflow) {
-            _ if !self.wants(true) => Ok(Matches::default()),
-            Some(candidates) => self.read_candidates(store, candidates, newest),
-            None => self.scan(store, newest),
+        if !self.wants(true) {
+            return Ok(Matches::default());
         }
-    }
-
-    fn read_candidates(
-        &self,
-        store: &HistoryStore,
-        mut candidates: Candidates<'_>,
-        newest: Generation,
-    ) -> io::Result<Matches> {
+        let mut candidates = store.candidates(&self.request, &self.workflow);
         for id in &self.relatives.runs_of {
             candidates.extend(store.find(&self.apps, &SessionId(id.clone()))?.map(|it| it.generation));
         }
@@ -322,28 +300,14 @@ impl Search {
         while let Some(from) = next
             && let Some(session) = candidates.skip_from(from)?
         {
-            found.examined += candidates.take_reads();
+            found.examined += std::mem::take(&mut candidates.sieve.reads);
             let is_candidate = session == from;
             let summary = if is_candidate { store.get(&history::summary_key(session))? } else { None };
-            let continues = match summary {
-                Some(summary) => self.examine(store, decode(&summary)?, &mut found)?,
+            let continues = match summary.map(|value| history::decode(&value)) {
+                Some(summary) => self.examine(store, summary.map_err(io::Error::other)?, &mut found)?,
                 None => found.admits(session, self.limit),
             };
             next = session.0.checked_sub(u64::from(is_candidate)).map(Generation).filter(|_| continues);
-        }
-        Ok(found)
-    }
-
-    fn scan(&self, store: &HistoryStore, newest: Generation) -> io::Result<Matches> {
-        let (mut found, mut next) = (Matches::default(), Some(newest));
-        while let Some(from) = next.take() {
-            for (_, value) in store.scan(&history::summary_key(from), &SUMMARIES_END, SCAN_BATCH_SIZE)? {
-                let summary = decode(&value)?;
-                next = summary.generation.0.checked_sub(1).map(Generation);
-                if !self.examine(store, summary, &mut found)? {
-                    return Ok(found);
-                }
-            }
         }
         Ok(found)
     }
@@ -356,7 +320,7 @@ impl Search {
         // The disk may be ahead of this copy of the state, and an earlier release may have left summaries of deleted sessions.
         if self.request.covers_times(summary.started.0, summary.finished.map_or(0, |time| time.0))
             && (!self.request.orphaned || summary.orphans > 0)
-            && self.matches_version(|| summary.versions.clone())
+            && has_version(&summary.versions, &self.request.version)
             && self.matches(
                 &summary.id,
                 (&summary.app, &summary.workflow),
@@ -370,8 +334,4 @@ impl Search {
         }
         Ok(true)
     }
-}
-
-fn decode(value: &[u8]) -> io::Result<Summary> {
-    history::decode(value).map_err(io::Error::other)
 }
