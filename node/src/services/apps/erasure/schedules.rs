@@ -18,14 +18,13 @@ const CONCURRENT_DELETIONS: usize = 64;
 /// The schedules that have the selection's labels, or that a restore has brought back, as `APP/NAME`.
 pub(super) fn find(cluster: &ClusterService, selection: &Selection) -> BTreeSet<String> {
     let apps = cluster.replica.state().apps().clone();
-    let is_selected = |path: &String, row: &ScheduleRow| match &selection.restored {
-        Some(receipt) => row.client.is_some() && receipt.schedules.contains(path),
+    let is_selected = |app: &str, name: &str, row: &ScheduleRow| match &selection.restored {
+        Some(receipt) => row.client.is_some() && receipt.schedules.contains(&format!("{app}/{name}")),
         None => !selection.labels.is_empty() && row.has_labels(&selection.labels),
     };
-    let rows = apps.apps().flat_map(|(app, record)| {
-        record.schedules.rows_from("").map(move |(name, row)| (format!("{app}/{name}"), row))
-    });
-    run_blocking(|| rows.filter(|(path, row)| is_selected(path, row)).map(|(path, _)| path).collect())
+    let rows = apps.apps().flat_map(|(app, record)| record.schedules.rows_from("").map(move |row| (app, row)));
+    let selected = rows.filter(|(app, (name, row))| is_selected(app, name, row));
+    run_blocking(|| selected.map(|(app, (name, _))| format!("{app}/{name}")).collect())
 }
 
 /// The entries name the schedules, so that no label enters the log again.

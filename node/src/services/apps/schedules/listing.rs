@@ -25,7 +25,7 @@ use crate::state::replica::Replica;
 
 const DEFAULT_PAGE: usize = 100;
 const MAX_PAGE: usize = 1_000;
-/// The visible rows that one page examines.
+/// The visible rows with the requested labels that one page examines.
 const MAX_SCANNED: usize = 10_000;
 
 /// The beginning of the ids of a schedule's sessions.
@@ -75,7 +75,8 @@ pub(crate) fn page(
     let rows = selected.flat_map(|(app, record)| {
         let first = if app == first_app { first_name } else { "" };
         let rows = record.schedules.rows_from(first.max(only_name));
-        rows.take_while(move |(name, _)| only_name.is_empty() || *name == only_name).map(move |(name, _)| (app, name))
+        let named = rows.take_while(move |(name, _)| only_name.is_empty() || *name == only_name);
+        named.filter(|(_, row)| row.has_labels(&labels)).map(move |(name, _)| (app, name))
     });
     // The token of a page names its first row, so that has to be a visible one.
     let visible = rows.filter_map(|(app, name)| apps.schedule(app, name)).filter(|found| is_visible(&access, *found));
@@ -87,7 +88,7 @@ pub(crate) fn page(
             reply.next_page_token = format!("{}:{}", found.app, found.schedule.name);
             break;
         }
-        if (workflow.is_empty() || found.workflow == workflow) && found.row.has_labels(&labels) {
+        if workflow.is_empty() || found.workflow == workflow {
             matches.push(found);
         }
     }

@@ -35,9 +35,9 @@ impl Workforce {
         let binding = &session.binding;
         let has_worker = |role: &str| self.services.iter().any(|service| binding.admits(service, spec, role));
         let is_on_demand = |role| spec.network.roles.iter().any(|it| it.on_demand && declared_name(&it.name) == role);
-        let has_any_worker = spec.roles_with_code().any(has_worker);
+        let has_any_worker = || spec.roles_with_code().any(has_worker);
         // Without any worker, no agent can tell which roles it needs.
-        let is_spared = |role| self.outages.excuses(spec, binding, role) && (has_any_worker || is_on_demand(role));
+        let is_spared = |role| self.outages.excuses(spec, binding, role) && (has_any_worker() || is_on_demand(role));
         let is_awaited = |role: &&'a str| {
             session.placement.awaited_roles().any(|awaited| awaited == role)
                 || (*phase == Phase::Ready && !has_worker(role) && !is_spared(*role))
