@@ -204,11 +204,12 @@ class Attempts:
         self._blames_channel = False
 
     def next(self, name: str, request: Any = None) -> Attempts:
-        """Prepares the next attempt."""
+        """Prepares the next attempt. If a node has refused the previous one, even the last has time for a reply, which names the cause."""
+        least_seconds = 1.0 if self._failures and not (self._blames_channel or self._waits) else 0.001
         if self._blames_channel:
             self._retire_channel()
         self._endpoint, self._started = self.router.endpoint, monotonic()
-        remaining = max(self._deadline - self._started, 0.001)
+        remaining = max(self._deadline - self._started, least_seconds)
         self._name = name
         self._limit: float | None = remaining
         if self._waits and self._timeout is None:

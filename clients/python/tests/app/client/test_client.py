@@ -121,6 +121,16 @@ def test_a_call_finds_the_leader_and_repeats_the_same_request(serve, dead, monke
     assert requests[0] == requests[1] and len(requests[0].request_id) == 16
 
 
+def test_a_call_that_is_refused_until_its_timeout_reports_the_refusal(serve):
+    def signal(_request, context):
+        threading.Event().wait(0.05)
+        return reject(context, "DISK_FULL")
+
+    with rekindle.Client(serve(Signal=signal), timeout=2) as client, pytest.raises(rekindle.ClientError) as raised:
+        client.session("s").signal("manager", "approve")
+    assert raised.value.code == "DISK_FULL"
+
+
 @pytest.mark.parametrize(("reason", "connections"), [("NOT_LEADER", 3), ("OUTCOME_UNKNOWN", 3), ("OVERLOADED", 1)])
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_retry_has_a_new_connection_unless_the_node_is_only_busy(serve, reason, connections, is_async):
