@@ -207,7 +207,7 @@ class UnknownSession(ClientError, LookupError):
 
 
 class SessionExists(ClientError):
-    """The id belongs to a session of another app."""
+    """The id belongs to a session of another app or workflow."""
 
     code = "SESSION_EXISTS"
 

@@ -112,7 +112,7 @@ kinds! {
     UnknownWorkflow = "UNKNOWN_WORKFLOW",
     /// No session has this id.
     UnknownSession = "UNKNOWN_SESSION",
-    /// The id belongs to a session of another app or of a deployment file.
+    /// The id belongs to a session of another app, workflow or deployment file.
     SessionExists = "SESSION_EXISTS",
     /// The id belongs to a session with another input, which [`Error::session`] names.
     InputMismatch = "INPUT_MISMATCH",

@@ -158,7 +158,7 @@ export class UnknownSession extends ClientError {
   static override readonly code = "UNKNOWN_SESSION";
 }
 
-/** The id belongs to a session of another app. */
+/** The id belongs to a session of another app or workflow. */
 export class SessionExists extends ClientError {
   static override readonly code = "SESSION_EXISTS";
 }

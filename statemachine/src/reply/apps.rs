@@ -38,7 +38,7 @@ pub enum Refusal {
     UnknownApp(String),
     #[error("no session `{0}`")]
     UnknownSession(SessionId),
-    #[error("the id `{0}` belongs to a session of another app or of a deployment file\nhint: choose another id")]
+    #[error("the id `{0}` belongs to a session of another app, workflow or deployment file\nhint: choose another id")]
     IdInUse(SessionId),
     #[error("session `{0}` has finished")]
     Finished(SessionId),
