@@ -121,7 +121,7 @@ impl Terms {
 }
 
 /// The sessions of one term, newest first.
-struct Postings {
+pub(crate) struct Postings {
     term: Term,
     ahead: VecDeque<Generation>,
     is_exhausted: bool,
@@ -147,7 +147,7 @@ impl Postings {
 pub(crate) struct Candidates<'a> {
     store: &'a HistoryStore,
     /// A session must have one term of each clause.
-    clauses: Vec<Vec<Postings>>,
+    pub(crate) clauses: Vec<Vec<Postings>>,
     request: &'a v1::AppListRequest,
     pub(crate) sieve: Sieve,
     /// The candidates without terms, such as the sessions that were not flushed when the search began.

@@ -300,8 +300,9 @@ impl Search {
         while let Some(from) = next
             && let Some(session) = candidates.skip_from(from)?
         {
-            found.examined += std::mem::take(&mut candidates.sieve.reads);
-            let is_candidate = session == from;
+            found.examined = found.examined.max(candidates.sieve.reads);
+            // Without an index, nothing else could reject the session.
+            let is_candidate = session == from || candidates.clauses.is_empty();
             let summary = if is_candidate { store.get(&history::summary_key(session))? } else { None };
             let continues = match summary.map(|value| history::decode(&value)) {
                 Some(summary) => self.examine(store, summary.map_err(io::Error::other)?, &mut found)?,
