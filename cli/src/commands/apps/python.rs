@@ -1,7 +1,6 @@
 //! Runs `rekindle test` and `protocol codegen` for Python apps, by starting the Python package, which implements them.
 
 use std::ffi::OsStr;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
@@ -64,7 +63,7 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
 }
 
 /// Returns the name of the generated file, and its code.
-pub(in crate::commands) fn codegen(args: &ProtocolCodegen) -> Result<(PathBuf, String)> {
+pub(in crate::commands) fn codegen(args: &ProtocolCodegen) -> Result<(String, String)> {
     let flags =
         [("--role", args.role.is_some()), ("--mode", args.mode.is_some()), ("--include", !args.include.is_empty())];
     refuse_flags(&flags, "`--lang python-app` generates the states of all roles")?;
@@ -84,5 +83,5 @@ pub(in crate::commands) fn codegen(args: &ProtocolCodegen) -> Result<(PathBuf, S
     })?;
     let stem = args.file.file_stem().unwrap_or_default().to_string_lossy();
     let name = format!("{}_states.py", stem.replace(|char: char| !char.is_alphanumeric(), "_"));
-    Ok((name.into(), code))
+    Ok((name, code))
 }

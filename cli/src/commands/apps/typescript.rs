@@ -52,7 +52,7 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
 }
 
 /// Returns the name of the generated file, and its code.
-pub(in crate::commands) fn codegen(args: &ProtocolCodegen) -> Result<(PathBuf, String)> {
+pub(in crate::commands) fn codegen(args: &ProtocolCodegen) -> Result<(String, String)> {
     let flags = [("--role", args.role.is_some()), ("--mode", args.mode.is_some())];
     refuse_flags(&flags, "`--lang typescript` generates the states of all roles")?;
     if !rekindle_files::has_extension(&args.file, "scr") {
@@ -65,5 +65,5 @@ pub(in crate::commands) fn codegen(args: &ProtocolCodegen) -> Result<(PathBuf, S
     let source = args.file.file_name().unwrap_or_default().to_string_lossy();
     let code = typescript::module(&network, &source, args.types.as_deref());
     let name = format!("{}.states.ts", args.file.file_stem().unwrap_or_default().display());
-    Ok((name.into(), code))
+    Ok((name, code))
 }

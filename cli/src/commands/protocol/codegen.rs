@@ -28,7 +28,7 @@ struct Source {
 pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
     #[derive(Serialize)]
     struct Written {
-        file: PathBuf,
+        file: String,
         #[serde(skip_serializing_if = "Option::is_none")]
         code: Option<String>,
     }
@@ -43,10 +43,10 @@ pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
     };
     let file = folder.join(file);
     rekindle_files::rewrite(&file, &code, kind).with_context(|| format!("cannot write {}", file.display()))?;
-    output.value(&Written { file, code: None }, |written| written.file.display().to_string())
+    output.value(&Written { file: file.display().to_string(), code: None }, |written| written.file.clone())
 }
 
-fn of_role(args: &ProtocolCodegen, language: Language) -> Result<(PathBuf, String)> {
+fn of_role(args: &ProtocolCodegen, language: Language) -> Result<(String, String)> {
     let name = args.role.as_deref().unwrap_or_default();
     let is_deployment = rekindle_files::has_extension(&args.file, "toml");
     let Source { image, types, modes } = if is_deployment { from_deployment(args)? } else { from_module(args)? };
@@ -56,7 +56,7 @@ fn of_role(args: &ProtocolCodegen, language: Language) -> Result<(PathBuf, Strin
     };
     let request = Request { role, language, mode: modes[role.index()], command: &command(args)? };
     let code = codegen::generate(&image, &types, &request).context("a role has a machine")?;
-    Ok((PathBuf::from(codegen::module_name(&image, role)).with_extension(language.extension()), code))
+    Ok((format!("{}.{}", codegen::module_name(&image, role), language.extension()), code))
 }
 
 fn from_deployment(args: &ProtocolCodegen) -> Result<Source> {
