@@ -205,7 +205,7 @@ class Attempts:
 
     def next(self, name: str, request: Any = None) -> Attempts:
         """Prepares the next attempt. If a node has refused the previous one, even the last has time for a reply, which names the cause."""
-        least_seconds = 1.0 if self._failures and not (self._blames_channel or self._waits) else 0.001
+        least_seconds = min(1.0, self.router.settings.timeout / 4) if self._failures and not (self._blames_channel or self._waits) else 0.001
         if self._blames_channel:
             self._retire_channel()
         self._endpoint, self._started = self.router.endpoint, monotonic()
