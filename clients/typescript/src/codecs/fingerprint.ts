@@ -76,7 +76,7 @@ export function fingerprint(root: unknown, ownTokens: ReadonlySet<string>): Fing
       unhashed += `${typeName(value)} ${parts.length}:`;
       ancestors.push(value);
       for (const part of parts) add(part);
-      ancestors.pop();
+      ancestors.splice(ancestors.lastIndexOf(value), 1);
     } catch {
       omit(value);
     }
