@@ -159,7 +159,9 @@ impl RocksDisk {
             options.set_disable_auto_compactions(mode == Mode::WithoutCompactions);
             ColumnFamilyDescriptor::new(table.name(), options)
         };
-        let families = || Table::ALL.map(family);
+        // Once a compaction has filled the disk, no other starts until the largest write buffer would fit, even that of this unused table.
+        let unused = || ColumnFamilyDescriptor::new("default", family_options(Table::Log, limits, &cache, false));
+        let families = || Table::ALL.map(family).into_iter().chain([unused()]);
         let open = || DB::open_cf_descriptors(&options, folder, families());
         let db = open_despite_torn_log(folder, open, |error| error.kind() == ErrorKind::Corruption)
             .map_err(|error| open_error(&error))?;
@@ -476,6 +478,19 @@ mod tests {
         let files = fs::read_dir(&path).expect("a folder").flatten();
         let bytes: u64 = files.map(|file| file.metadata().expect("a file").len()).sum();
         assert!(bytes < 1 << 20, "{bytes} bytes");
+    }
+
+    #[test]
+    fn no_table_makes_a_small_disk_reserve_a_large_write_buffer() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("db");
+        let limits = Limits::of(96 << 20, None);
+        let _disk = RocksDisk::open(&path, Mode::Create, limits).expect("it opens");
+        let files = fs::read_dir(&path).expect("a folder").flatten().map(|file| file.path());
+        let options = files.filter(|file| file.to_string_lossy().contains("/OPTIONS-")).max().expect("its options");
+        let options = fs::read_to_string(options).expect("readable");
+        let sizes: Vec<_> = options.lines().filter_map(|line| line.trim().strip_prefix("write_buffer_size=")).collect();
+        assert_eq!(sizes, [limits.write_buffer.to_string().as_str(); 4]);
     }
 
     #[test]
