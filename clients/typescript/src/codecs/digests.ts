@@ -8,7 +8,7 @@ import { types } from "node:util";
 
 import { shortDigest } from "../source/text.js";
 import * as exact from "./exact.js";
-import { sortedKeys, standIns } from "./fingerprint.js";
+import { standIns } from "./fingerprint.js";
 
 const MAX_DEPTH = 200;
 const MAX_PATH_CHARACTERS = 80;
@@ -113,7 +113,7 @@ export class Digests {
   #addFields(value: object, parent: Field, path: string | undefined, isDefault: boolean): void {
     const number = (parent.objects += 1);
     parent.write("{");
-    for (const key of sortedKeys(value)) {
+    for (const key of Object.keys(value).sort()) {
       const item = (value as Record<string, unknown>)[key];
       const inner = path === undefined ? undefined : (parent.paths.get(key) ?? this.#pathOf(path, key));
       if (inner !== undefined) {

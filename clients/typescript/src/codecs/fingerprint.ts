@@ -86,23 +86,12 @@ export function fingerprint(root: unknown, ownTokens: ReadonlySet<string>): Fing
   return { digest: hash.update(unhashed).digest("hex").slice(0, 24), isOpaque, tokens };
 }
 
-let latestKeys: readonly string[] = [];
-let latestSorted = latestKeys;
-
-/** The objects of a list usually have the same keys, so the latest order is remembered. */
-export function sortedKeys(value: object): readonly string[] {
-  const keys = Object.keys(value);
-  if (keys.length === latestKeys.length && keys.every((key, at) => key === latestKeys[at])) return latestSorted;
-  latestKeys = keys;
-  return (latestSorted = [...keys].sort());
-}
-
 function partsOf(value: object): unknown[] | undefined {
   switch (Object.getPrototypeOf(value)) {
     case Object.prototype:
     case null: {
       const parts: unknown[] = [];
-      for (const key of sortedKeys(value)) parts.push(key, (value as Record<string, unknown>)[key]);
+      for (const key of Object.keys(value).sort()) parts.push(key, (value as Record<string, unknown>)[key]);
       return parts;
     }
     case Array.prototype:
