@@ -95,7 +95,6 @@ function partsOf(value: object): unknown[] | undefined {
       return parts;
     }
     case Array.prototype:
-      return value as unknown[];
     case Map.prototype:
     case Set.prototype:
       return Array.from(value as Iterable<unknown>);
