@@ -202,14 +202,16 @@ class Attempts:
         self._failures = 0
         self._endpoint = router.endpoint
         self._blames_channel = False
+        self._last_refusal: rejections.Rejection | None = None
 
     def next(self, name: str, request: Any = None) -> Attempts:
-        """Prepares the next attempt. If a node has refused the previous one, even the last has time for a reply, which names the cause."""
-        least_seconds = min(1.0, self.router.settings.timeout / 4) if self._failures and not (self._blames_channel or self._waits) else 0.001
+        """Prepares the next attempt."""
+        if self._last_refusal is not None:
+            raise self._last_refusal.error()
         if self._blames_channel:
             self._retire_channel()
         self._endpoint, self._started = self.router.endpoint, monotonic()
-        remaining = max(self._deadline - self._started, least_seconds)
+        remaining = max(self._deadline - self._started, 0.001)
         self._name = name
         self._limit: float | None = remaining
         if self._waits and self._timeout is None:
@@ -270,7 +272,11 @@ class Attempts:
             ) from None
         self._failures += 1
         backoff = min(0.005 * 2.0 ** min(self._failures, 10), 0.5) * _jitter.uniform(0.5, 1)
-        return min(max(backoff, rejection.retry_after or 0), remaining)
+        delay = max(backoff, rejection.retry_after or 0)
+        if rejection.throttled and not self._waits and remaining - delay < min(1.0, self.router.settings.timeout / 4):
+            # The timeout could cut a further attempt short, and so hide this refusal.
+            self._last_refusal, delay = rejection, remaining
+        return min(delay, remaining)
 
 
 def _may_be_large(method: str, request: Any) -> bool:
