@@ -190,7 +190,11 @@ impl HistoryStore {
         let end = next_block.map_or_else(|| SUMMARIES_END.to_vec(), summary_key);
         let mut block = Block { oldest: Generation(next_block.map_or(0, |next| next.0 + 1)), ..Block::default() };
         for (_, value) in self.scan_under(&Writes::default(), &summary_key(newest), &end, BLOCK_SIZE)? {
-            block.push(history::decode(&value).map_err(corrupt)?);
+            match history::decode(&value) {
+                // It begins the next block, so only a search that gets that far fails.
+                Err(_) if !block.rows.is_empty() => break,
+                summary => block.push(summary.map_err(corrupt)?),
+            }
         }
         let block = Arc::new(block);
         let max_bytes = MAX_BYTES.min(memory::limit_bytes() / MEMORY_DIVISOR);

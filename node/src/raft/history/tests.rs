@@ -404,3 +404,17 @@ async fn a_repeated_listing_by_end_version_or_roots_reads_only_its_matches() {
         assert_eq!(list(&store, &request, all), (vec![Generation(session)], 0));
     }
 }
+
+#[tokio::test]
+async fn an_undecodable_summary_fails_only_a_search_that_reaches_it() {
+    let store = open_indexed().await;
+    write_summary(&store, Generation(9), Some(summary(Generation(9), "newest", "shop")));
+    let index = applied(&store) + 1;
+    store.buffer().push(index, HistoryWrite::Put { key: history::summary_key(Generation(5)), value: vec![1] });
+    store.replica.pass(index);
+    store.flush().await.expect("written");
+    let request = v1::AppListRequest::default();
+    let mut candidates = store.candidates(&request, "");
+    assert_eq!(candidates.skip_from(Generation(u64::MAX)).expect("readable"), Some(Generation(9)));
+    assert!(candidates.skip_from(Generation(8)).is_err());
+}
