@@ -12,14 +12,15 @@ from __future__ import annotations
 import collections
 import contextlib
 import dataclasses
+import struct
 import types
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from datetime import date, datetime, time, timedelta, timezone
 from enum import Enum
 from functools import lru_cache, partial, reduce
 from itertools import compress, repeat
-from math import isfinite
-from operator import countOf, iadd, is_, itemgetter
+from math import inf, isfinite
+from operator import attrgetter, countOf, eq, iadd, setitem
 from typing import Any
 
 from ..errors import PayloadError, summary
@@ -35,11 +36,14 @@ EXACT = "application/vnd.rekindle.exact"
 _IMMUTABLE_TYPE, _HEAP_TYPE = 1 << 8, 1 << 9
 _TEXT = frozenset({str})
 _MIN_ROWS = 32
-_MIN_BUFFERED_TEXTS, _MIN_BUFFERED_CHARACTERS = 4096, 32 << 10
+_MIN_BUFFERED_TEXTS, _MIN_BUFFERED_CHARACTERS = 4096, 4 << 10
 _MAX_FLATTENED_ITEMS = 1 << 16
 """Bounds the memory that a value which contains itself takes before it is refused."""
+_MODEL_STATE = ["__dict__", "__pydantic_extra__", "__pydantic_fields_set__", "__pydantic_private__"]
+"""The attributes of a model that pydantic 2 saves and restores."""
 
 Encoder = Callable[[Any, Writer], Any]
+Columns = dict[str, list[Any]]
 
 
 class UnrepeatableEncoding(PayloadError):
@@ -67,7 +71,7 @@ def encode(
     if value is None:
         return "", ()
     try:
-        if is_json((value,)):
+        if is_json((value,), _MIN_ROWS if tables else inf):
             return JSON, (envelope.dump(value),)
         writer = Writer(set_order, substitute, notes)
         writer.names_members &= member_names
@@ -96,16 +100,16 @@ def decode(content_type: str, body: Body) -> Any:
         raise PayloadError(f"a recorded value does not decode: {summary(error)}") from error
 
 
-def is_json(items: Iterable[Any]) -> bool:
-    """Whether `_walk` would only copy these values."""
+def is_json(items: Iterable[Any], rows: float = inf) -> bool:
+    """Whether `_walk` would only copy these values, and each of their lists and dicts has fewer items than `rows`."""
     for item in items:
         cls = type(item)
         if cls is str or (cls is int and item.bit_length() <= 64) or cls is bool or item is None:
             continue
         if cls is dict:
-            is_plain = TAG not in item and _TEXT.issuperset(map(type, item)) and is_json(item.values())
+            is_plain = len(item) < rows and TAG not in item and _TEXT.issuperset(map(type, item)) and is_json(item.values(), rows)
         else:
-            is_plain = (not item or is_json(item)) if cls is list else cls is float and isfinite(item)
+            is_plain = (not item or (len(item) < rows and is_json(item, rows))) if cls is list else cls is float and isfinite(item)
         if not is_plain:
             return False
     return True
@@ -124,7 +128,8 @@ def _walk(value: Any, writer: Writer) -> Any:
         if TAG not in value and _TEXT.issuperset(map(type, value)):
             # `snapshots` reads the keywords and the variables of a saved call from its document.
             if writer.has_tables and len(value) >= _MIN_ROWS and writer.substitute is None:
-                return writer.call("builtins:dict", writer.call("builtins:zip", list(value), _walk(list(value.values()), writer)))
+                keys, items = list(value), _walk(list(value.values()), writer)
+                return dict(zip(keys, items)) if type(items) is list else writer.call("builtins:dict", writer.call("builtins:zip", keys, items))
             return {key: _walk(item, writer) for key, item in value.items()}
         return writer.tag("dict", [[_walk(key, writer), _walk(item, writer)] for key, item in value.items()])
     try:
@@ -139,32 +144,42 @@ def _table(values: list[Any], writer: Writer) -> Any:
     """None if the values have to be encoded one by one. The result does not depend on which of them are the same object."""
     cls = type(values[0])
     if countOf(map(type, values), cls) < len(values):
-        if is_json(values):
-            return values
-        classes, order = _distinct(list(map(type, values)))
-        groups = (list(compress(values, map(is_, map(type, values), repeat(it)))) for it in classes)
-        iterators = writer.each("builtins:iter", [_walk(group, writer) for group in groups])
-        return writer.each("builtins:next", writer.each("operator:getitem", writer.repeat(iterators), order))
+        return values if is_json(values, _MIN_ROWS) else _grouped(values, *_distinct(list(map(type, values))), writer)
     is_long = len(values) >= _MIN_BUFFERED_TEXTS or (cls is str and not writer.is_for_digest and sum(map(len, values)) >= _MIN_BUFFERED_CHARACTERS)
     if cls is str and is_long and (text := "\0".join(values)).count("\0") < len(values):
         with contextlib.suppress(UnicodeEncodeError):
             return writer.call("builtins:str.split", writer.call("builtins:str", writer.buffer("bytes", text.encode()), "utf-8"), "\0")
-    if cls is dict and (rows := _rows(values, list(values[0]), writer)):
-        return rows
-    if cls is str or is_json(values):
+    if cls in (str, bool, type(None)) or (cls is list and not any(values)) or (cls is int and max(map(int.bit_length, values)) <= 64):
         return values
+    if cls is float and not writer.is_for_digest:
+        layout = f"<{len(values)}d"
+        return writer.call("builtins:list", writer.call("struct:unpack", layout, writer.buffer("bytes", struct.pack(layout, *values))))
+    if cls is dict:
+        if columns := _columns(values):
+            return writer.call("builtins:list", _rows(columns, writer))
+        shapes, order = _distinct(list(map(tuple, values)))
+        if 1 < len(shapes) <= len(values) // _MIN_ROWS:
+            return _grouped(values, shapes, order, writer)
     if (cls is list or cls is tuple) and sum(lengths := list(map(len, values))) <= _MAX_FLATTENED_ITEMS:
         items = writer.call("builtins:iter", _walk(reduce(iadd, values, []), writer))
         return writer.each(name_of(cls), writer.each("itertools:islice", writer.repeat(items), lengths))
     if cls is set and _TEXT.issuperset(map(type, reduce(iadd, values, []))):
-        members, order = _distinct(list(map(frozenset, values)))
+        members, order = ([values[0]], [0] * len(values)) if values.count(values[0]) == len(values) else _distinct(list(map(frozenset, values)))
         return writer.each("builtins:set", writer.each("operator:getitem", writer.repeat(list(map(sorted, members))), order))
+    if cls in (int, float, list, dict):
+        return values if is_json(values, _MIN_ROWS) else None
     try:
-        return _table_of_objects(cls, values, writer) if cls not in (int, float, list, dict) else None
+        return _table_of_objects(cls, values, writer)
     except PayloadError:
         if writer.substitute is None:
             raise
         return None
+
+
+def _grouped(values: list[Any], groups: list[Any], order: list[int], writer: Writer) -> Any:
+    """A table for each of the groups, to which `order` assigns the values."""
+    tables = [_walk(list(compress(values, map(eq, order, repeat(at)))), writer) for at in range(len(groups))]
+    return writer.each("builtins:next", writer.each("operator:getitem", writer.repeat(writer.each("builtins:iter", tables)), order))
 
 
 def _table_of_objects(cls: Any, values: list[Any], writer: Writer) -> Any:
@@ -172,28 +187,33 @@ def _table_of_objects(cls: Any, values: list[Any], writer: Writer) -> Any:
     if encoder is _member:
         members = [_member(it, writer) for it in dict(zip(map(id, values), values)).values()]
         return writer.each("operator:getitem", writer.repeat(members), _distinct(list(map(id, values)))[1])
-    if encoder is _dataclass:
-        keys = list(state.recorded(values[0]))
-        rows = _rows(list(map(vars if state.reader(cls) is state.instance_dict else state.recorded, values)), keys, writer)
-        unset = absent(cls, keys) + undeclared(cls, keys)
-        return rows and writer.each(name_of(_object), writer.repeat(name_of(cls)), rows, writer.repeat(unset))
-    if encoder is _model and cls.__getstate__.__module__ == "pydantic.main":
-        states = list(map(cls.__getstate__, values))
-        if len(keys_of_all := set(map(tuple, map(itemgetter("__dict__"), states)))) == 1:
-            description = writer.repeat(_walk(generics.describe(cls), writer))
-            return writer.each(name_of(_state), description, _walk(states, writer), writer.repeat(absent(cls, *keys_of_all)))
+    if encoder is _dataclass and (columns := _columns(list(map(vars if state.reader(cls) is state.instance_dict else state.recorded, values)))):
+        if list(columns) == list(state.recorded(values[0])):
+            unset = absent(cls, columns) + undeclared(cls, columns)
+            return writer.each(name_of(_object), writer.repeat(name_of(cls)), _rows(columns, writer), writer.repeat(unset))
+    if encoder is _model and cls.__getstate__.__module__ == "pydantic.main" and (fields := _columns(list(map(vars, values)))):
+        is_direct = list(values[0].__getstate__()) == _MODEL_STATE and not cls.__private_attributes__
+        states = {key: list(map(attrgetter(key), values)) for key in _MODEL_STATE} if is_direct else _columns(list(map(cls.__getstate__, values)))
+        rows = _rows(states, writer, __dict__=writer.call("builtins:list", _rows(fields, writer)))
+        return writer.each(name_of(_state), writer.repeat(_walk(generics.describe(cls), writer)), rows, writer.repeat(absent(cls, fields)))
     return None
 
 
-def _rows(rows: list[dict[Any, Any]], keys: list[Any], writer: Writer) -> Any:
-    """None unless all of them have these strings as their keys, in this order."""
+def _columns(rows: list[dict[Any, Any]]) -> Columns:
+    """Empty unless all of them have the same strings as their keys, in the same order."""
+    keys = list(rows[0])
     found: list[Any] = reduce(iadd, rows, [])
-    if not keys or len(found) != len(keys) * len(rows) or countOf(map(type, found), str) < len(found) or found != keys * len(rows):
-        return None
+    if len(found) != len(keys) * len(rows) or countOf(map(type, found), str) < len(found) or found != keys * len(rows):
+        return {}
     items: list[Any] = reduce(iadd, map(dict.values, rows), [])
-    columns = [_walk(items[at :: len(keys)], writer) for at in range(len(keys))]
-    pairs = writer.call("builtins:map", writer.tag("name", "builtins:zip"), writer.repeat(keys), writer.call("builtins:zip", *columns))
-    return writer.each("builtins:dict", pairs)
+    return {key: items[at :: len(keys)] for at, key in enumerate(keys)}
+
+
+def _rows(columns: Columns, writer: Writer, **encoded: Any) -> Any:
+    """Stands for an iterator of dicts. `encoded` has the columns that are encoded already."""
+    tuples = writer.call("builtins:zip", *[encoded.get(key) or _walk(column, writer) for key, column in columns.items()])
+    pairs = writer.call("builtins:map", writer.tag("name", "builtins:zip"), writer.repeat(list(columns)), tuples)
+    return writer.call("builtins:map", writer.tag("name", "builtins:dict"), pairs)
 
 
 def _distinct(values: list[Any]) -> tuple[list[Any], list[int]]:
@@ -440,8 +460,31 @@ def _encoder(cls: type) -> Encoder:
 custom.on_register.append(_encoder.cache_clear)
 
 
+class _Rows:
+    """What `_rows` stands for. Filling dicts or objects by columns takes a third of the time of building each from its pairs."""
+
+    def __init__(self, pairs: Any) -> None:
+        _, keys, tuples = pairs.__reduce__()[1]
+        self.columns: Columns = dict(zip(next(keys), map(list, tuples.__reduce__()[1])))
+        self.count = len(next(iter(self.columns.values())))
+
+    def __iter__(self) -> Iterator[dict[str, Any]]:
+        return iter(self.fill(map(dict.copy, repeat(dict.fromkeys(self.columns), self.count)), setitem))
+
+    def objects(self, cls: Any) -> list[Any]:
+        return self.fill(map(cls.__new__, repeat(cls, self.count)), setattr if cls.__setattr__ is object.__setattr__ else object.__setattr__)
+
+    def fill(self, blanks: Iterable[Any], assign: Callable[[Any, str, Any], None]) -> list[Any]:
+        values = list(blanks)
+        for key, column in self.columns.items():
+            collections.deque(map(assign, values, repeat(key), column), 0)
+        return values
+
+
 def _build_call(name: str, arguments: Any) -> Any:
-    if name == "builtins:map" and (build := {_object: _objects, _state: _states}.get(arguments[0])):
+    if name == "builtins:map" and arguments[0] is dict:
+        return _Rows(arguments[1])
+    if name == "builtins:map" and (build := {_object: _objects, _state: _states}.get(arguments[0])) and type(arguments[2]) is _Rows:
         return build(next(arguments[1]), arguments[2], next(arguments[3]))
     if name in paths.FOREIGN_NAMES:
         return paths.restore(*arguments)
@@ -469,25 +512,18 @@ def _state(description: Any, state: Any, unset: Collection[str] | None = None) -
     return value
 
 
-def _objects(name: str, rows: list[dict[str, Any]], unset: Collection[str]) -> list[Any]:
+def _objects(name: str, rows: _Rows, unset: Collection[str]) -> list[Any]:
     """Like `_object`, for rows with the same keys."""
     cls = resolve(name)
-    if absent(cls, rows[0]) or not (cls.__dictoffset__ or all(hasattr(cls, key) for key in rows[0])):
-        return [_object(name, row, unset) for row in rows]
-    values = list(map(cls.__new__, repeat(cls, len(rows))))
-    for key in rows[0]:
-        collections.deque(map(object.__setattr__, values, repeat(key), map(itemgetter(key), rows)), 0)
-    return values
+    is_unchanged = not absent(cls, rows.columns) and (cls.__dictoffset__ or all(hasattr(cls, key) for key in rows.columns))
+    return rows.objects(cls) if is_unchanged else [_object(name, row, unset) for row in rows]
 
 
-def _states(description: Any, states: list[Any], unset: Collection[str]) -> list[Any]:
+def _states(description: Any, states: _Rows, unset: Collection[str]) -> list[Any]:
     """Like `_state`, for models with the same attributes."""
     cls = generics.build(description)
-    if cls.__private_attributes__ or absent(cls, states[0]["__dict__"]):
-        states = [complete_model(cls, it, unset) for it in states]
-    values = list(map(cls.__new__, repeat(cls, len(states))))
-    collections.deque(map(cls.__setstate__, values, states), 0)
-    return values
+    is_direct = list(states.columns) == _MODEL_STATE and cls.__setstate__.__module__ == "pydantic.main" and not cls.__private_attributes__
+    return states.objects(cls) if is_direct and not absent(cls, states.columns["__dict__"][0]) else [_state(description, it, unset) for it in states]
 
 
 def _validate(name: str, document: Any) -> Any:

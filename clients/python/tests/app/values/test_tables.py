@@ -48,6 +48,16 @@ class Message(pydantic.BaseModel, extra="allow"):
     _seen: int = 0
 
 
+class Note(pydantic.BaseModel):
+    text: Any
+
+
+class CountedNote(Note):
+    def __setstate__(self, state: dict[Any, Any]) -> None:
+        super().__setstate__(state)
+        self.text += 1
+
+
 class Page(pydantic.BaseModel, Generic[T]):
     item: Any = None
 
@@ -65,10 +75,10 @@ def annotated_line(value: Any) -> Line:
     return line
 
 
-LEAVES = [None, True, 1, 1.0, -0.0, 1 << 70, float("inf"), "", "a\0", "user", *Speaker, b"x", Decimal("1.0"), date(2027, 1, 1)]
+LEAVES = [None, True, 1, 1.0, -0.0, 1 << 70, float("inf"), float("nan"), "", "a\0", "user", *Speaker, b"x", Decimal("1.0"), date(2027, 1, 1)]
 SHAPES: list[Callable[[Any], Any]] = [
     Line, Point, annotated_line, lambda it: Message(content=it), lambda it: Message.model_validate({"content": 0, "more": it}),
-    lambda it: Message.model_construct(parts=it), lambda it: Page[int](item=it), lambda it: [it], lambda it: (it, 1), lambda it: [],
+    lambda it: Message.model_construct(parts=it), lambda it: Page[int](item=it), lambda it: Note(text=it), lambda it: [it], lambda it: (it, 1), lambda it: [],
     lambda it: {"a": it, "b": 1}, lambda it: {"b": 1, "a": it}, lambda it: {"user": it}, lambda it: {Speaker.USER: it},
     lambda it: {"$rk": it}, lambda it: {}, lambda it: {"x", "y"}, lambda it: {1}, lambda it: {True},
 ]
@@ -85,6 +95,12 @@ def through_table(value: Any) -> Any:
     return exact.decode(*codecs.join(exact.encode(value, tables=True)))
 
 
+def as_earlier_releases_decode(value: Any) -> Any:
+    content_type, body = codecs.join(exact.encode(value, tables=True))
+    plain_calls = exact._KINDS | {"call": lambda name, arguments: (exact.resolve(name)(*arguments) if name == "builtins:map" else exact._build_call(name, arguments))}
+    return json.loads(body) if content_type == codecs.JSON else envelope.read(body, plain_calls)
+
+
 def test_random_lists_keep_their_types_their_order_and_their_unset_fields() -> None:
     for seed in range(200):
         chance = random.Random(seed)
@@ -92,6 +108,7 @@ def test_random_lists_keep_their_types_their_order_and_their_unset_fields() -> N
         value = items if seed % 4 else {str(at): it for at, it in enumerate(items)}
         decoded = through_table(value)
         assert codecs.join(exact.encode(decoded)) == codecs.join(exact.encode(value)), seed
+        assert codecs.join(exact.encode(as_earlier_releases_decode(value))) == codecs.join(exact.encode(value)), seed
         assert codecs.join(exact.encode(decoded, tables=True)) == codecs.join(exact.encode(value, tables=True)), seed
 
 
@@ -101,6 +118,26 @@ def test_a_table_names_its_class_once_and_needs_no_new_kind() -> None:
     used: set[str] = set()
     json.loads(envelope.split(body)[0], object_hook=lambda it: used.update(it.get(envelope.TAG, [])[:1]))
     assert used == {"call", "name"}
+
+
+@pytest.mark.parametrize("value", [
+    [{"role": "user", "content": "a"}, {"role": "tool", "content": None, "id": 7}] * ROWS,
+    {"data": [{"embedding": [at / 7 for at in range(ROWS)]} for _ in range(3)]},
+    [[at / 7 for at in range(2000)]] * ROWS,
+])
+def test_long_json_lists_are_tables_too(value: Any) -> None:
+    content_type, body = codecs.join(exact.encode(value, tables=True))
+    assert content_type == exact.EXACT and len(body) < len(json.dumps(value))
+    assert json.dumps(exact.decode(content_type, body)) == json.dumps(value)
+
+
+@pytest.mark.parametrize("value", [[{"a": 0.5}] * 31, list(range(1000)), dict.fromkeys(map(str, range(ROWS)), "a")])
+def test_a_value_that_needs_no_table_stays_json(value: Any) -> None:
+    assert codecs.join(exact.encode(value, tables=True)) == (codecs.JSON, envelope.dump(value))
+
+
+def test_a_model_restores_itself_in_its_own_way() -> None:
+    assert [it.text for it in through_table([CountedNote(text=1)] * ROWS)] == [2] * ROWS
 
 
 def test_decoded_items_share_nothing() -> None:
