@@ -229,8 +229,13 @@ class Layout:
     def _after_header(self) -> Iterator[Record]:
         return (record for record in self._records(self.delimiter, is_strict=True) if record.line > self.header.line)
 
+    def _check_row(self, row: Record) -> Record:
+        if row.cells[1:] == self.header.cells[1:] and row.cells[0].strip('\ufeff"') == self.header.cells[0] and self.header.width > 1:
+            self.warn_of_loss(row.line, "it repeats the header, as in files that were joined: delete that line")
+        return row
+
     def _count_rows(self) -> int:
-        for count, last in deque(enumerate(self._after_header(), 1), maxlen=1):
+        for count, last in deque(enumerate(map(self._check_row, self._after_header()), 1), maxlen=1):
             label = next(filter(None, map(str.strip, last.cells)))
             if self._options.footer is None and _FOOTER.fullmatch(label):
                 remedy = "pass `footer=1` to skip it, or `footer=0` to read it"

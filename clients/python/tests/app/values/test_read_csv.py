@@ -169,6 +169,13 @@ def test_a_step_refuses_a_doubtful_header_or_decimal_mark(tmp_path, content, is_
         rekindle.testing.run(count_rows, (str(tmp_path / "in.csv"), is_typed))
 
 
+@pytest.mark.parametrize("part", ["a,b\n1,2\n", "\ufeffa,b\r\n1,2\r\n", '\ufeff"a","b"\n1,2\n'])
+def test_a_step_refuses_files_that_were_joined(tmp_path, part):
+    (tmp_path / "in.csv").write_bytes(2 * part.encode())
+    with pytest.raises(rekindle.RekindleError, match="in.csv, line 3: it repeats the header"):
+        rekindle.testing.run(count_rows, (str(tmp_path / "in.csv"), False))
+
+
 @pytest.mark.parametrize(
     ("content", "type", "options", "message"),
     [
