@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import http2, { type IncomingHttpHeaders, type ServerHttp2Stream, type Settings, createServer } from "node:http2";
 import net, { type AddressInfo } from "node:net";
+import { mock } from "node:test";
 
 import { type Fields, Reply, encodeMessage } from "../src/client/protobuf.js";
 import { resolveSettings } from "../src/client/settings.js";
@@ -99,6 +100,17 @@ test("errors are typed", async () => {
   const misspelt: object = { label: { tenant: "ada" } };
   await assert.rejects(new Client({ endpoints: "127.0.0.1:1" }).list(misspelt).next(), /`list` has no option `label`/);
   assert.throws(() => new Client({ token: "a\nb" }), /does not hold a token/);
+});
+
+test("a refusal just before the timeout is not hidden by a further attempt", async () => {
+  let calls = 0;
+  const endpoints = await node((stream) => reject(stream, ++calls === 1 ? "DISK_FULL" : "INVALID"));
+  const clock = mock.method(performance, "now", () => (calls ? 59_900 : 0));
+  try {
+    await assert.rejects(new Client({ endpoints, timeout: 60_000 }).start("a"), { code: "DISK_FULL" });
+  } finally {
+    clock.mock.restore();
+  }
 });
 
 test("a refused `signal` names `send`", async () => {

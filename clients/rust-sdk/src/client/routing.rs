@@ -201,10 +201,12 @@ impl Attempts {
         if !throttled {
             self.router.retire(&address, &channel);
         }
-        if !self.remaining().is_zero() {
+        let Settings { addresses, timeout, .. } = &self.router.settings;
+        // The timeout could cut a late attempt short, and so hide this refusal.
+        let margin = if throttled && !self.waits { (*timeout / 4).min(Duration::from_secs(1)) } else { Duration::ZERO };
+        if self.remaining() > margin {
             return Ok(());
         }
-        let Settings { addresses, timeout, .. } = &self.router.settings;
         let hint = "check REKINDLE_ENDPOINTS, the TLS settings, and that the cluster is running";
         let text = format!("no leader answered at {} within {timeout:?}: {error}\nhint: {hint}", addresses.join(", "));
         Err(if throttled { error } else { Error::new(ErrorKind::Unavailable, text) })
@@ -236,4 +238,29 @@ fn rejection(status: &Status) -> (Error, Option<String>) {
         _ => ErrorKind::Other,
     };
     (Error::new(kind, std::error::Error::source(status).map_or_else(|| status.message().to_owned(), summary)), None)
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::metadata::MetadataMap;
+    use tonic_types::ErrorDetails;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_refusal_just_before_the_timeout_is_not_hidden_by_a_further_attempt() {
+        let (address, timeout) = ("127.0.0.1:1".to_owned(), Duration::from_secs(8));
+        let router = Arc::new(Router::new(Settings {
+            addresses: vec![address],
+            timeout,
+            metadata: MetadataMap::new(),
+            tls: None,
+        }));
+        let (address, channel) = router.channel().expect("it connects lazily");
+        let started = Instant::now() - Duration::from_secs(7);
+        let mut attempts = Attempts { current: Some((started, address, channel)), ..Attempts::new(&router) };
+        let details = ErrorDetails::with_error_info("DISK_FULL", "rekindle", HashMap::new());
+        let refusal = attempts.failed(&Status::with_error_details(Code::ResourceExhausted, "full", details)).await;
+        assert_eq!(refusal.expect_err("no time is left").code(), "DISK_FULL");
+    }
 }

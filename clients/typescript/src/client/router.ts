@@ -92,7 +92,8 @@ export class Router {
       const remainingMs = reachedAt + timeoutMs - performance.now();
       const backoffMs = Math.min(5 * 2 ** failures, MAX_BACKOFF_MS) * (0.5 + Math.random() / 2);
       const waitMs = Math.max(backoffMs, rejection.retryAfterMs ?? 0);
-      const isRetried = waitMs < remainingMs;
+      // The timeout could cut a late attempt short, and so hide this refusal.
+      const isRetried = waitMs < remainingMs - (rejection.isThrottled && !waits ? Math.min(1000, timeoutMs / 4) : 0);
       if (isRetried) await sleep(waitMs, undefined, { signal }).catch(() => undefined);
       // This follows the backoff, so that many failing calls do not open a connection each.
       if (!rejection.isThrottled) channel.retire();
