@@ -21,6 +21,9 @@ use super::host::Host;
 use super::hosted::{HostedSession, PlacedInstance};
 use super::{Effect, ProcessId};
 
+/// What an idle instance takes in its agent and in a Python worker together, besides its session's records.
+const INSTANCE_BYTES: usize = 64 << 10;
+
 /// Which evicted sessions an agent keeps, and for how long.
 #[derive(Clone, Copy, Debug)]
 pub struct ParkingLimits {
@@ -28,7 +31,7 @@ pub struct ParkingLimits {
     pub evict_after_ms: u64,
     /// A smaller session replays at little cost.
     pub min_bytes: usize,
-    /// The sessions that have waited longest leave when all of them together exceed this.
+    /// The sessions that have waited longest leave when all of them take more memory than this, in the agent and its workers.
     pub budget_bytes: usize,
     pub time_ms: u64,
 }
@@ -38,7 +41,7 @@ impl Default for ParkingLimits {
         ParkingLimits {
             evict_after_ms: DEFAULT_EVICT_AFTER_MS,
             min_bytes: 16 << 10,
-            budget_bytes: 64 << 20,
+            budget_bytes: 128 << 20,
             time_ms: 600_000,
         }
     }
@@ -101,13 +104,15 @@ pub(super) fn park(
     hosted: Box<HostedSession>,
     now: EntryTime,
 ) -> Option<Box<HostedSession>> {
-    let Some((limits, bytes)) = host.parking.limits.zip(hosted.session.parked_weight()) else { return Some(hosted) };
+    let Some((limits, weight)) = host.parking.limits.zip(hosted.session.parked_weight()) else { return Some(hosted) };
     let locate = |id: InstanceId| {
         let placed =
             host.instances.get(&id).filter(|it| it.abort_deadline.is_none() && is_lasting(host, it.process))?;
         Some((placed.role, id, placed.process))
     };
     let instances: Option<Vec<_>> = hosted.roles.iter().filter_map(|role| role.instance).map(locate).collect();
+    // The roles hold the values of their records too.
+    let bytes = 2 * weight + instances.as_ref().map_or(0, Vec::len) * INSTANCE_BYTES;
     let Some(instances) = instances.filter(|_| bytes <= limits.budget_bytes / 2) else { return Some(hosted) };
     for &(_, id, process) in &instances {
         host.forget(id);

@@ -412,12 +412,13 @@ fn run_with_parking(seed: u64, budget_bytes: usize) -> usize {
 fn parked_instances_continue_rightly_whatever_fails() {
     for seed in seeds(30, 300) {
         // The smaller budget holds two sessions.
-        run_with_parking(seed, if seed.is_multiple_of(2) { 16 << 10 } else { 1 << 20 });
+        run_with_parking(seed, if seed.is_multiple_of(2) { 512 << 10 } else { 16 << 20 });
     }
     let starts = |budget_bytes| (0..20).map(|seed| run_with_parking(seed, budget_bytes)).sum::<usize>();
-    let with_parking = starts(1 << 20);
+    let with_parking = starts(16 << 20);
     let without = starts(0);
     assert!(with_parking < without * 95 / 100, "{with_parking} instances with parking, and {without} without");
+    assert!(starts(128 << 10) >= without * 95 / 100, "this budget holds all records, but no instance");
 }
 
 /// A leaked permit would keep the other sessions from finishing.
