@@ -38,7 +38,6 @@ use crate::deployment::index::Index;
 use crate::encoding::bytes;
 use crate::machine::StateMachine;
 use crate::machine::state::State;
-use crate::machine::view::View;
 use crate::shared::SharedMap;
 
 pub use crate::encoding::bytes::{DecodeError, versioned};
@@ -192,31 +191,26 @@ fn whole(body: &[u8]) -> Result<State, DecodeError> {
     Ok(State { credentials, ..state })
 }
 
-impl View {
+impl State {
     /// The whole state as bytes: the same on every node that has applied the same entries.
     pub fn snapshot(&self) -> Vec<u8> {
-        FullState(&self.state).bytes()
+        FullState(self).bytes()
     }
 
     /// Passes the same bytes to `take` in chunks of at most 64 KiB, without holding them all in memory.
     pub fn snapshot_in_chunks(&self, take: &mut dyn FnMut(&[u8])) {
-        let whole = FullState(&self.state);
+        let whole = FullState(self);
         bytes::in_chunks(whole.version(), &whole, take);
     }
 
     /// The BLAKE3 hash of the snapshot, computed without holding it in memory.
     pub fn digest(&self) -> [u8; 32] {
-        FullState(&self.state).digest()
+        FullState(self).digest()
     }
 }
 
 impl StateMachine {
-    /// See [`View::snapshot`].
-    pub fn snapshot(&self) -> Vec<u8> {
-        FullState(&self.state).bytes()
-    }
-
-    /// Restores a state from the output of [`snapshot`](StateMachine::snapshot).
+    /// Restores a state from the output of [`snapshot`](State::snapshot).
     pub fn restore(bytes: &[u8]) -> Result<Self, DecodeError> {
         let state: State = match bytes::split(bytes)? {
             (v1::VERSION, body) => {
@@ -236,10 +230,5 @@ impl StateMachine {
         let index = Index::of(sessions, state.agents.values(), |agent| state.duty(agent));
         let app_index = AppIndex::of(&state.apps);
         Ok(StateMachine { state, index, app_index, ..StateMachine::default() })
-    }
-
-    /// BLAKE3 of the snapshot's bytes.
-    pub fn digest(&self) -> [u8; 32] {
-        FullState(&self.state).digest()
     }
 }

@@ -32,7 +32,7 @@ pub use deployment::command::waiting;
 pub use deployment::rules::start::check_spec;
 pub use deployment::{effect, events, protocols, recovery, saved, session, spec};
 pub use machine::queries::Outstanding;
-pub use machine::view::View;
+pub use machine::state::State;
 pub use machine::{Applied, StateMachine};
 
 pub mod agents {

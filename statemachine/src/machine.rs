@@ -13,7 +13,6 @@ pub(crate) mod deployment;
 mod leases;
 pub(crate) mod queries;
 pub(crate) mod state;
-pub(crate) mod view;
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,7 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 use rekindle_proto::payload::Format;
-use rekindle_statemachine::{StateMachine, View};
+use rekindle_statemachine::{State, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::membership::participation::ClusterIdentity;
@@ -63,7 +63,7 @@ pub(crate) struct FileWriter<P> {
     /// `None` once the header is written.
     header: Option<Header>,
     /// The state to save; `None` once it is written.
-    view: Option<View>,
+    view: Option<State>,
     pages: P,
     /// A history up to this size is read before the header is written.
     lookahead_bytes: usize,
@@ -72,7 +72,7 @@ pub(crate) struct FileWriter<P> {
 }
 
 impl<P: Iterator<Item = io::Result<Bytes>>> FileWriter<P> {
-    pub(crate) fn new(header: Header, view: View, pages: P, lookahead_bytes: usize) -> Self {
+    pub(crate) fn new(header: Header, view: State, pages: P, lookahead_bytes: usize) -> Self {
         let (ready, hasher) = (VecDeque::new(), blake3::Hasher::new());
         FileWriter { header: Some(header), view: Some(view), pages, lookahead_bytes, ready, hasher }
     }

@@ -12,7 +12,7 @@ use rekindle_statemachine::apps::offloading::SessionRecord;
 use rekindle_statemachine::command::{Command, Entry, Reply};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{EntryTime, NodeId};
-use rekindle_statemachine::{StateMachine, View};
+use rekindle_statemachine::{State, StateMachine};
 use tokio::sync::watch;
 
 use crate::runtime::clock::{Clock, ClusterTime};
@@ -127,7 +127,7 @@ impl Replica {
     }
 
     /// A view of the current state that can be read without holding the lock.
-    pub(crate) fn view(&self) -> View {
+    pub(crate) fn view(&self) -> State {
         self.state().view()
     }
 

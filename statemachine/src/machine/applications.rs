@@ -7,7 +7,6 @@ use crate::apps::model::{AppCommand, RecordId};
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::lifecycle::postponement;
 use crate::apps::rules::offloading;
-use crate::apps::state::Apps;
 use crate::apps::state::index::AppIndex;
 use crate::apps::views::audit::Audit;
 use crate::cluster::leases::{Host, Leases};
@@ -17,7 +16,6 @@ use crate::ids::{EntryTime, Generation, SessionId};
 use crate::limits;
 use crate::machine::StateMachine;
 use crate::machine::state::State;
-use crate::machine::view::View;
 use crate::reply::{AppReply, Outcome, Refusal, Rejection, Reply};
 use crate::shared::{Shared, SharedMap};
 
@@ -82,10 +80,6 @@ impl StateMachine {
     /// Adopts the totals of an audit that has checked every record.
     pub fn finish_audit(&mut self, audit: &Audit) {
         audit.correct(&mut self.state.apps.history);
-    }
-
-    pub fn apps(&self) -> &Apps {
-        &self.state.apps
     }
 
     pub fn app_index(&self) -> &AppIndex {
@@ -174,7 +168,7 @@ impl StateMachine {
         let outcome = (0..).zip(OUTCOMES).find_map(|(number, known)| (known == outcome).then_some(number));
         let name = (id, session.generation, outcome.unwrap_or_default());
         let expires = EntryTime(self.state.apps.clock.at(time).0.saturating_add(limits::KEEP_MS));
-        self.state.apps.history.add_snapshot(name, View { state: alone }.snapshot(), expires, &mut self.app_effects);
+        self.state.apps.history.add_snapshot(name, alone.snapshot(), expires, &mut self.app_effects);
     }
 
     /// Deletes a session of a deployment file from the history, and returns whether it was there.

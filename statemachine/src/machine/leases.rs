@@ -220,11 +220,6 @@ impl StateMachine {
         self.state.lease_ttl_ms
     }
 
-    /// Whether an agent is open, cordoned or draining.
-    pub fn duty(&self, agent: &AgentId) -> Duty {
-        self.state.duty(agent)
-    }
-
     /// Records the token digest of the agent instance that holds the lease.
     pub(super) fn record_agent_token(
         &mut self,

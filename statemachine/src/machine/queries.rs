@@ -1,8 +1,11 @@
 //! Implements the state machine's read-only accessors, such as for agents, tokens and outstanding directives, as of the last applied entry.
 
+use std::ops::Deref;
+
 use rekindle_protocol::image::Image;
 
 use super::StateMachine;
+use crate::apps::state::Apps;
 use crate::cluster::agents::Agent;
 use crate::cluster::features::Level;
 use crate::cluster::tokens::Token;
@@ -12,64 +15,89 @@ use crate::deployment::rules::directives;
 use crate::deployment::session::Session;
 use crate::ids::{AgentId, EntryTime, ProtocolId, RequestId, SessionId, TokenName};
 use crate::machine::state::State;
-use crate::machine::view::View;
-use crate::reply::Reply;
+use crate::reply::{Rejection, Reply};
 use crate::shared::SharedMap;
 
-impl StateMachine {
-    /// A view of the current state that stays readable while later entries are applied.
-    pub fn view(&self) -> View {
-        View { state: self.state.clone() }
+impl State {
+    pub fn apps(&self) -> &Apps {
+        &self.apps
     }
 
     /// The feature level in force.
     pub fn level(&self) -> Level {
-        self.state.level
+        self.level
     }
 
     /// The greatest entry time so far.
     pub fn time(&self) -> EntryTime {
-        self.state.time
+        self.time
     }
 
     /// Whether an app command with this id has been applied recently, and not rejected.
     pub fn has_accepted(&self, request: RequestId) -> bool {
-        matches!(self.state.clients.answer(request, self.state.time), Some(Reply::App(_)))
+        matches!(self.clients.answer(request, self.time), Some(Reply::App(_)))
     }
 
     /// Every registered protocol, by id.
     pub fn protocols(&self) -> impl Iterator<Item = (&ProtocolId, &Image)> {
-        self.state.protocols.iter().map(|(id, image)| (id, &**image))
+        self.protocols.iter().map(|(id, image)| (id, &**image))
     }
 
     /// One registered protocol.
     pub fn protocol(&self, id: &ProtocolId) -> Option<&Image> {
-        self.state.protocols.get(id).map(|image| &**image)
+        self.protocols.get(id).map(|image| &**image)
     }
 
     /// Every session in memory, by id, including ended ones.
     pub fn sessions(&self) -> impl Iterator<Item = &Session> {
-        self.state.sessions.values().map(|session| &**session)
+        self.sessions.values().map(|session| &**session)
     }
 
     /// One session.
     pub fn session(&self, id: &SessionId) -> Option<&Session> {
-        self.state.sessions.get(id).map(|session| &**session)
+        self.sessions.get(id).map(|session| &**session)
+    }
+
+    /// A session with the protocol it follows, or why there is none.
+    pub fn session_with_protocol(&self, id: &SessionId) -> Result<(&Session, &Image), Rejection> {
+        let session = self.session(id).ok_or_else(|| Rejection::UnknownSession(id.clone()))?;
+        let unknown = || Rejection::UnknownProtocol(session.protocol.clone());
+        Ok((session, self.protocol(&session.protocol).ok_or_else(unknown)?))
     }
 
     /// Every agent that holds a lease, by id.
     pub fn agents(&self) -> impl Iterator<Item = &Agent> {
-        self.state.agents.values().filter(|agent| agent.holds_lease())
+        self.agents.values().filter(|agent| agent.holds_lease())
     }
 
     /// One agent, if it holds a lease.
     pub fn agent(&self, id: &AgentId) -> Option<&Agent> {
-        self.state.agents.get(id).filter(|agent| agent.holds_lease())
+        self.agents.get(id).filter(|agent| agent.holds_lease())
     }
 
     /// One token.
     pub fn token(&self, name: &TokenName) -> Option<&Token> {
-        self.state.tokens.get(name)
+        self.tokens.get(name)
+    }
+
+    /// Every token, by name.
+    pub fn tokens(&self) -> impl Iterator<Item = (&TokenName, &Token)> {
+        self.tokens.iter()
+    }
+}
+
+impl Deref for StateMachine {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.state
+    }
+}
+
+impl StateMachine {
+    /// A copy of the current state, in constant time. While it is held, later entries copy what they change, once.
+    pub fn view(&self) -> State {
+        self.state.clone()
     }
 
     /// How many roles of live sessions this agent runs.

@@ -20,7 +20,7 @@ use crate::shared::{Shared, SharedMap};
 
 /// The whole replicated state. Cloning takes constant time, because the data is shared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct State {
+pub struct State {
     /// The greatest entry time so far.
     pub(crate) time: EntryTime,
     pub(crate) protocols: SharedMap<ProtocolId, Shared<Image>>,
@@ -52,7 +52,7 @@ pub(crate) struct State {
 
 impl State {
     /// Whether an agent is open, cordoned or draining.
-    pub(crate) fn duty(&self, agent: &AgentId) -> Duty {
+    pub fn duty(&self, agent: &AgentId) -> Duty {
         self.duties.get(agent).copied().unwrap_or_default()
     }
 

@@ -15,7 +15,7 @@ use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use rekindle_statemachine::View;
+use rekindle_statemachine::State;
 use rekindle_statemachine::apps::command::HistoryWrite;
 use rekindle_statemachine::apps::offloading::RecordId;
 use rekindle_statemachine::codec::DecodeError;
@@ -66,7 +66,7 @@ pub(crate) struct PendingSnapshot {
     history: HistoryStore,
     meta: SnapshotMeta,
     /// `None` once the snapshot is built.
-    view: Option<View>,
+    view: Option<State>,
 }
 
 impl StateStore {

@@ -11,7 +11,7 @@ use rekindle_statemachine::apps::spread::Stage;
 use rekindle_statemachine::command::Duty;
 use rekindle_statemachine::command::Rejection;
 use rekindle_statemachine::ids::{AgentId, Generation, NodeId, SessionId};
-use rekindle_statemachine::{StateMachine, View};
+use rekindle_statemachine::{State, StateMachine};
 use tokio::time::Instant;
 
 use super::ClusterService;
@@ -116,7 +116,7 @@ fn drain_obstacle(service: &ClusterService, session: &SessionHead, agent: &Agent
 /// The roles of app sessions that an agent runs.
 fn app_roles<'a>(
     service: &ClusterService,
-    state: &'a View,
+    state: &'a State,
     agent: &'a Agent,
 ) -> impl Iterator<Item = (&'a SessionHead, &'a str)> + use<'a> {
     let (host, apps) = (Host { agent: agent.id.clone(), instance: agent.instance }, state.apps());
@@ -125,7 +125,7 @@ fn app_roles<'a>(
     sessions.flat_map(|session| session.roles_on(apps.spec_of(session), &agent.id).map(move |role| (session, role)))
 }
 
-fn known(service: &ClusterService, state: &View, agent: &Agent, now: Instant) -> v1::Agent {
+fn known(service: &ClusterService, state: &State, agent: &Agent, now: Instant) -> v1::Agent {
     // Only the leader tracks lease renewals.
     let holder = (agent.id.clone(), agent.instance);
     let live = !service.leases.is_over(&holder, now);

@@ -9,7 +9,7 @@ use crate::deployment::events::SessionEventKind;
 use crate::deployment::rules::garbage_collection::at_latest_line;
 use crate::deployment::session::{Phase, Role, Session};
 use crate::ids::{EntryTime, SessionId};
-use crate::machine::view::View;
+use crate::machine::state::State;
 use crate::reply::Outcome;
 
 /// The revision of a stored session. Those of apps count from 1.
@@ -22,14 +22,14 @@ pub struct StoredSession<'a> {
     pub image: &'a Image,
 }
 
-impl View {
+impl State {
     pub fn stored_session(&self, id: &SessionId) -> Option<StoredSession<'_>> {
         let session = self.session(id)?;
         Some(StoredSession { session, image: self.protocol(&session.protocol)? })
     }
 
     pub fn app_clock(&self) -> AppClock {
-        self.state.apps.clock
+        self.apps.clock
     }
 }
 

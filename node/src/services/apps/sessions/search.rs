@@ -9,7 +9,7 @@ use std::io;
 use rekindle_proto::convert::apps as convert;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_statemachine::View;
+use rekindle_statemachine::State;
 use rekindle_statemachine::access::{Access, Permission};
 use rekindle_statemachine::apps::provenance::{
     ORIGINAL_LABEL, PARENT_LABEL, Provenance, Relatives, Starter, ancestor_ids, is_cluster_label, parent_id,
@@ -266,7 +266,7 @@ impl Search {
     }
 
     /// The matches among the deployment sessions of earlier releases, which are few enough to examine at once.
-    fn stored(&self, state: &View, newest: Generation) -> Vec<Summary> {
+    fn stored(&self, state: &State, newest: Generation) -> Vec<Summary> {
         let request = &self.request;
         if request.orphaned
             || request.retrying

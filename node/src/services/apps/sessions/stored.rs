@@ -7,14 +7,14 @@ use rekindle_statemachine::apps::history::{Kind, snapshot_key};
 use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{Generation, SessionId};
-use rekindle_statemachine::{StateMachine, View};
+use rekindle_statemachine::{State, StateMachine};
 
 use crate::services::cluster::ClusterService;
 use crate::services::cluster::history::unreadable;
 
 /// A stored session, in a state that has it.
 pub(crate) struct Stored {
-    state: View,
+    state: State,
     pub(crate) summary: Summary,
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn find(cluster: &ClusterService, id: &SessionId) -> Result<Option<St
 }
 
 /// The sessions in the state that a client may see. Those in the history are found only by their ids.
-pub(super) fn list(state: &View, access: &Access) -> Vec<Summary> {
+pub(super) fn list(state: &State, access: &Access) -> Vec<Summary> {
     let visible = state.sessions().filter(|session| access.covers(&session.id.0));
     visible.filter_map(|session| Some(state.stored_session(&session.id)?.summary(state.app_clock()))).collect()
 }
