@@ -86,7 +86,7 @@ class Writer:
         self.substitute = substitute
         self.set_order = set_order
         self.is_for_digest = False
-        self.has_tables = False
+        self.table_levels = 0
         self.has_registered_codec = False
         self.has_zones = False
         self.is_in_codec = False

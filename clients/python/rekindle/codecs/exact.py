@@ -18,9 +18,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from datetime import date, datetime, time, timedelta, timezone
 from enum import Enum
 from functools import lru_cache, partial, reduce
-from itertools import compress, repeat
+from itertools import repeat
 from math import inf, isfinite
-from operator import attrgetter, countOf, eq, iadd, setitem
+from operator import attrgetter, countOf, iadd, setitem
 from typing import Any
 
 from ..errors import PayloadError, summary
@@ -36,6 +36,8 @@ EXACT = "application/vnd.rekindle.exact"
 _IMMUTABLE_TYPE, _HEAP_TYPE = 1 << 8, 1 << 9
 _TEXT = frozenset({str})
 _MIN_ROWS = 32
+_MAX_TABLE_LEVELS = 12
+"""Each nests the document about twelve times as deep as a dict does, and a replay must not run out of stack."""
 _MIN_BUFFERED_TEXTS, _MIN_BUFFERED_CHARACTERS = 4096, 4 << 10
 _MAX_FLATTENED_ITEMS = 1 << 16
 """Bounds the memory that a value which contains itself takes before it is refused."""
@@ -76,7 +78,7 @@ def encode(
         writer = Writer(set_order, substitute, notes)
         writer.names_members &= member_names
         writer.is_for_digest = is_for_digest
-        writer.has_tables = tables
+        writer.table_levels = _MAX_TABLE_LEVELS if tables else 0
         return writer.finish(EXACT, envelope.dump(_walk(value, writer)))
     except RecursionError:
         if tables:
@@ -122,12 +124,18 @@ def _walk(value: Any, writer: Writer) -> Any:
     if cls is int or cls is float:
         return writer.number(value)
     if cls is list:
-        table = _table(value.copy(), writer) if writer.has_tables and len(value) >= _MIN_ROWS else None
-        return table or [_walk(item, writer) for item in value]
+        if writer.table_levels and len(value) >= _MIN_ROWS:
+            writer.table_levels -= 1
+            try:
+                if table := _table(value.copy(), writer):
+                    return table
+            finally:
+                writer.table_levels += 1
+        return [_walk(item, writer) for item in value]
     if cls is dict:
         if TAG not in value and _TEXT.issuperset(map(type, value)):
             # `snapshots` reads the keywords and the variables of a saved call from its document.
-            if writer.has_tables and len(value) >= _MIN_ROWS and writer.substitute is None:
+            if writer.table_levels and len(value) >= _MIN_ROWS and writer.substitute is None:
                 keys, items = list(value), _walk(list(value.values()), writer)
                 return dict(zip(keys, items)) if type(items) is list else writer.call("builtins:dict", writer.call("builtins:zip", keys, items))
             return {key: _walk(item, writer) for key, item in value.items()}
@@ -151,14 +159,15 @@ def _table(values: list[Any], writer: Writer) -> Any:
             return writer.call("builtins:str.split", writer.call("builtins:str", writer.buffer("bytes", text.encode()), "utf-8"), "\0")
     if cls in (str, bool, type(None)) or (cls is list and not any(values)) or (cls is int and max(map(int.bit_length, values)) <= 64):
         return values
-    if cls is float and not writer.is_for_digest:
+    # Short numbers take less space as text.
+    if cls is float and not writer.is_for_digest and len(repr(sample := values[:: len(values) // 16 or 1])) > 10 * len(sample):
         layout = f"<{len(values)}d"
         return writer.call("builtins:list", writer.call("struct:unpack", layout, writer.buffer("bytes", struct.pack(layout, *values))))
     if cls is dict:
         if columns := _columns(values):
             return writer.call("builtins:list", _rows(columns, writer))
         shapes, order = _distinct(list(map(tuple, values)))
-        if 1 < len(shapes) <= len(values) // _MIN_ROWS:
+        if 1 < len(shapes) <= min(_MIN_ROWS, len(values) // _MIN_ROWS):
             return _grouped(values, shapes, order, writer)
     if (cls is list or cls is tuple) and sum(lengths := list(map(len, values))) <= _MAX_FLATTENED_ITEMS:
         items = writer.call("builtins:iter", _walk(reduce(iadd, values, []), writer))
@@ -178,7 +187,9 @@ def _table(values: list[Any], writer: Writer) -> Any:
 
 def _grouped(values: list[Any], groups: list[Any], order: list[int], writer: Writer) -> Any:
     """A table for each of the groups, to which `order` assigns the values."""
-    tables = [_walk(list(compress(values, map(eq, order, repeat(at)))), writer) for at in range(len(groups))]
+    members: list[list[Any]] = [[] for _ in groups]
+    collections.deque(map(list.append, map(members.__getitem__, order), values), 0)
+    tables = [_walk(it, writer) for it in members]
     return writer.each("builtins:next", writer.each("operator:getitem", writer.repeat(writer.each("builtins:iter", tables)), order))
 
 
@@ -461,7 +472,7 @@ custom.on_register.append(_encoder.cache_clear)
 
 
 class _Rows:
-    """What `_rows` stands for. Filling dicts or objects by columns takes a third of the time of building each from its pairs."""
+    """What `_rows` stands for. Filling dicts or objects by columns is faster than building each from its pairs."""
 
     def __init__(self, pairs: Any) -> None:
         _, keys, tuples = pairs.__reduce__()[1]

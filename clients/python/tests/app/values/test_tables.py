@@ -131,7 +131,28 @@ def test_long_json_lists_are_tables_too(value: Any) -> None:
     assert json.dumps(exact.decode(content_type, body)) == json.dumps(value)
 
 
-@pytest.mark.parametrize("value", [[{"a": 0.5}] * 31, list(range(1000)), dict.fromkeys(map(str, range(ROWS)), "a")])
+def test_a_deep_value_has_tables_only_at_its_top() -> None:
+    deep: Any = 0
+    for _ in range(60):
+        deep = {"reply": deep}
+    body = codecs.join(exact.encode([deep] * ROWS, tables=True))[1]
+    assert body.count(b'"builtins:dict"') == exact._MAX_TABLE_LEVELS
+    assert exact.decode(exact.EXACT, body) == [deep] * ROWS
+
+
+def test_many_shapes_of_dicts_are_grouped_in_one_pass() -> None:
+    class Order(list[int]):
+        passes = 0
+
+        def __iter__(self) -> Any:
+            self.passes += 1
+            return super().__iter__()
+
+    exact._grouped([{str(at): at} for at in range(ROWS)], list(range(ROWS)), order := Order(range(ROWS)), envelope.Writer())
+    assert order.passes == 1
+
+
+@pytest.mark.parametrize("value", [[{"a": 0.5}] * 31, list(range(1000)), [0.0] * 1000, dict.fromkeys(map(str, range(ROWS)), "a")])
 def test_a_value_that_needs_no_table_stays_json(value: Any) -> None:
     assert codecs.join(exact.encode(value, tables=True)) == (codecs.JSON, envelope.dump(value))
 
