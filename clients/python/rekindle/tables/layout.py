@@ -230,7 +230,8 @@ class Layout:
         return (record for record in self._records(self.delimiter, is_strict=True) if record.line > self.header.line)
 
     def _check_row(self, row: Record) -> Record:
-        if row.cells[1:] == self.header.cells[1:] and row.cells[0].strip('\ufeff"') == self.header.cells[0] and self.header.width > 1:
+        is_repeated = row.cells[1:] == self.header.cells[1:] and row.cells[0].strip('\ufeff"') == self.header.cells[0]
+        if is_repeated and self.header.width > 1 and not self._options.footer:
             self.warn_of_loss(row.line, "it repeats the header, as in files that were joined: delete that line")
         return row
 

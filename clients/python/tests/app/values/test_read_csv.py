@@ -176,6 +176,11 @@ def test_a_step_refuses_files_that_were_joined(tmp_path, part):
         rekindle.testing.run(count_rows, (str(tmp_path / "in.csv"), False))
 
 
+def test_a_footer_may_repeat_the_header(read, caplog):
+    assert read("a,b\n1,2\na,b\n", None, footer=1) == [{"a": "1", "b": "2"}]
+    assert not caplog.messages
+
+
 @pytest.mark.parametrize(
     ("content", "type", "options", "message"),
     [
