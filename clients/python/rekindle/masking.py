@@ -18,6 +18,8 @@ _URL_PASSWORD = re.compile(r"://[^:/@]*:([^/]+)@")
 _SHAPES = (r"sk-(?<!\wsk-)[\w-]{16,}", r"Bearer [\w.~+/=-]{16,}")
 # Read before the app can remove them from its environment.
 _DECLARED = [os.environ.get(name, "") for name in os.environ.get("REKINDLE_SECRET_NAMES", "").split(",") if name]
+HAS_NUMERIC_SECRET = any(value and not value.strip("0123456789.+-e") for value in _DECLARED)
+"""A declared secret could match a part of a number. The agent's mask spares numbers only in plain JSON."""
 # Comparing the encoded variables takes a hundredth of the time of decoding them.
 _VARIABLES: Mapping[Any, Any] = getattr(os.environ, "_data", os.environ)
 

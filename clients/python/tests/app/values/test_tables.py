@@ -4,6 +4,7 @@ import dataclasses
 import enum
 import json
 import random
+import runpy
 import sys
 import threading
 from collections.abc import Callable
@@ -17,7 +18,7 @@ import pydantic
 import pytest
 
 import rekindle
-from rekindle import Context, codecs, testing
+from rekindle import Context, codecs, masking, testing
 from rekindle.codecs import envelope, exact
 from rekindle.worker.values import change_records, kinds, mutations
 
@@ -288,3 +289,18 @@ def test_a_compensation_gets_a_long_list_as_it_was() -> None:
     with pytest.raises(rekindle.SessionFailed):
         testing.run(rekindle.App("tables").workflow(order))
     assert undone == [[Line(at) for at in range(ROWS)]]
+
+
+@pytest.mark.parametrize(("secret", "content_type"), [("123456", codecs.JSON), ("12.3456", codecs.JSON), ("sk-123456", exact.EXACT)])
+def test_a_result_stays_json_if_a_secret_could_match_its_numbers(secret: str, content_type: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    rows = [{"id": 91234567}] * ROWS
+
+    async def load(ctx: Context) -> bool:
+        return bool(await ctx.step("load", lambda: rows) == rows)
+
+    monkeypatch.setenv("REKINDLE_SECRET_NAMES", "UNSET_PIN,PIN")
+    monkeypatch.setenv("PIN", secret)
+    monkeypatch.setattr("rekindle.worker.steps.attempt.HAS_NUMERIC_SECRET", runpy.run_path(masking.__file__)["HAS_NUMERIC_SECRET"])
+    monkeypatch.setattr(exact, "decode", decode := Mock(wraps=exact.decode))
+    assert testing.run(rekindle.App("tables").workflow(load))
+    assert {call.args[0] for call in decode.call_args_list} == {content_type}
