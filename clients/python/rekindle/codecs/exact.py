@@ -477,16 +477,15 @@ class _Rows:
     def __init__(self, pairs: Any) -> None:
         _, keys, tuples = pairs.__reduce__()[1]
         self.columns: Columns = dict(zip(next(keys), map(list, tuples.__reduce__()[1])))
-        self.count = len(next(iter(self.columns.values())))
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
-        return iter(self.fill(map(dict.copy, repeat(dict.fromkeys(self.columns), self.count)), setitem))
+        return iter(self._fill(dict.copy, dict.fromkeys(self.columns), setitem))
 
     def objects(self, cls: Any) -> list[Any]:
-        return self.fill(map(cls.__new__, repeat(cls, self.count)), setattr if cls.__setattr__ is object.__setattr__ else object.__setattr__)
+        return self._fill(cls.__new__, cls, setattr if cls.__setattr__ is object.__setattr__ else object.__setattr__)
 
-    def fill(self, blanks: Iterable[Any], assign: Callable[[Any, str, Any], None]) -> list[Any]:
-        values = list(blanks)
+    def _fill(self, make: Callable[[Any], Any], template: Any, assign: Callable[[Any, str, Any], None]) -> list[Any]:
+        values = list(map(make, repeat(template, max(map(len, self.columns.values())))))
         for key, column in self.columns.items():
             collections.deque(map(assign, values, repeat(key), column), 0)
         return values
