@@ -76,7 +76,7 @@ def annotated_line(value: Any) -> Line:
     return line
 
 
-LEAVES = [None, True, 1, 1.0, -0.0, 1 << 70, float("inf"), float("nan"), "", "a\0", "user", *Speaker, b"x", Decimal("1.0"), date(2027, 1, 1)]
+LEAVES = [None, True, 1, 1.0, 1 / 3, -0.0, 1 << 70, float("inf"), float("nan"), "", "a\0", "user", *Speaker, b"x", Decimal("1.0"), date(2027, 1, 1)]
 SHAPES: list[Callable[[Any], Any]] = [
     Line, Point, annotated_line, lambda it: Message(content=it), lambda it: Message.model_validate({"content": 0, "more": it}),
     lambda it: Message.model_construct(parts=it), lambda it: Page[int](item=it), lambda it: Note(text=it), lambda it: [it], lambda it: (it, 1), lambda it: [],
@@ -130,6 +130,22 @@ def test_long_json_lists_are_tables_too(value: Any) -> None:
     content_type, body = codecs.join(exact.encode(value, tables=True))
     assert content_type == exact.EXACT and len(body) < len(json.dumps(value))
     assert json.dumps(exact.decode(content_type, body)) == json.dumps(value)
+
+
+def test_packed_floats_come_back() -> None:
+    values = [*(at / 7 for at in range(ROWS)), float("nan"), float("-inf"), -0.0, 5e-324]
+    assert b"struct:unpack" in codecs.join(exact.encode(values, tables=True))[1]
+    assert repr(through_table(values)) == repr(values)
+
+
+def test_a_cycle_through_dicts_is_refused_after_few_tables(monkeypatch: pytest.MonkeyPatch) -> None:
+    parent: dict[str, Any] = {}
+    parent["children"] = [{"id": at, "parent": parent} for at in range(ROWS)]
+    sizes, table = [], exact._table
+    monkeypatch.setattr(exact, "_table", lambda values, writer: sizes.append(len(values)) or table(values, writer))
+    with pytest.raises(rekindle.PayloadError, match="contains itself"):
+        exact.encode(parent, tables=True)
+    assert sum(sizes) < 500_000
 
 
 def test_a_deep_value_has_tables_only_at_its_top() -> None:
