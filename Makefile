@@ -1,4 +1,4 @@
-# Start with `make run` and `make test`. Both install what is missing. CONTRIBUTING.md describes the other targets.
+# Start with `make run` and `make test`. Both install what is missing. CONTRIBUTING.md describes the workflow.
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 REKINDLE := $(TARGET)/debug/rekindle
@@ -16,7 +16,7 @@ RUST_TESTS := env $(IN_VENV) tools/scripts/test-rust.sh
 # `$(STAGE_BESIDE) NAME COMMAND -- OTHER` runs a stage in the CPU time that the other command leaves idle.
 STAGE_BESIDE := @tools/scripts/beside.sh tools/scripts/stage.sh
 # The latest release.
-PREVIOUS_COMMIT := cf139602
+PREVIOUS_COMMIT := 5705ef55
 # Programs that `make compare-previous` runs.
 PROGRAMS ?= 2000
 # Inputs that `make fuzz` runs per target.
@@ -29,17 +29,19 @@ RUNS ?= 1000000
 .PHONY: io-stages stage-typescript stage-rust stage-python jepsen-faults jepsen-upgrade
 
 # The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
-# `--workspace` and an example select the same features as `make test`, which then reuses the compilation.
+# `--workspace` and an example select the same features as `make test`, which then reuses the dependencies.
+# After `make test`, PROFILE=test compiles nothing.
 BUILD_DEMO := $(CARGO) build --locked --workspace --bin rekindle --example checkout
+PROFILE ?= dev
 run: setup
-	$(BUILD_DEMO)
+	$(BUILD_DEMO) --profile $(PROFILE)
 	$(REKINDLE) demo
 
 # Workloads that are modelled on those of "Let It Recover", in under five minutes. Includes Erlang if `erlc` is installed.
-PAPER := bench strategies --paper --unit 10 --unit 100 --crashes 2 --crashes 4 --crashes 6 --runs 2 --log error --out $(TARGET)/paper
+PAPER := strategies --paper --unit 10 --unit 100 --crashes 2 --crashes 4 --crashes 6 --runs 2 --log error --out $(TARGET)/paper
 paper: setup
-	$(BUILD_DEMO)
-	$(REKINDLE) $(PAPER)
+	$(BUILD_DEMO) --profile test --bin rekindle-bench
+	$(REKINDLE)-bench $(PAPER)
 
 # A deployment file: a crawl whose worker F1 is killed together with the leader.
 crawler: setup
@@ -48,11 +50,11 @@ crawler: setup
 
 # `--examples` selects the features of the tests, so that `make test` compiles the workspace once instead of twice.
 build: setup
-	$(CARGO) build --locked --workspace --bins --examples
+	$(CARGO) build --locked --profile test --workspace --bins --examples
 
-# The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=app-core` narrows it.
+# The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=agent-core` narrows it.
 # A test binary that passed is skipped until its inputs change.
-CRATES ?= protocol statemachine wire app-core
+CRATES ?= protocol model legacy state statemachine wire agent-core
 quick: export CARGO_INCREMENTAL = 1
 quick:
 	$(CARGO) fmt --all --check
@@ -87,7 +89,7 @@ build-tests: setup
 	$(SUBMAKE) venv setup-node & tools=$$!; $(SUBMAKE) compile-tests; status=$$?; wait $$tools && exit $$status
 
 compile-tests:
-	$(CARGO) build --locked --workspace --bins --examples --tests
+	$(CARGO) build --locked --profile test --workspace --bins --examples --tests
 
 test-rust: setup venv
 	$(RUST_TESTS) fast pure
@@ -167,26 +169,29 @@ fix: setup
 # Review the result with `git diff`.
 bless: setup
 	REWRITE=1 $(CARGO) test --locked --workspace --tests -- golden up_to_date scripts:: formats:: \
-	    what_earlier_releases_wrote the_document_lists the_table_adapts
+	    the_document_lists
 
 # An optimised binary that rebuilds quickly, in $(TARGET)/measure. Needs micromamba.
+BUILD_MEASURE := tools/scripts/with-prebuilt-rocksdb.sh $(CARGO) build --locked --profile measure -p rekindle --bin rekindle
 measure: setup
-	tools/scripts/with-prebuilt-rocksdb.sh $(CARGO) build --locked --profile measure -p rekindle --bin rekindle
+	$(BUILD_MEASURE)
 
 # Optimised build; compiles RocksDB once more.
 bench: setup bench-protocol
-	$(CARGO) run --locked --release --bin rekindle -- bench load
+	$(CARGO) build --locked --release --workspace --bin rekindle --bin rekindle-bench
+	$(TARGET)/release/rekindle-bench load
 
 # Compares applications with DBOS, Ray and Temporal; see tools/bench/apps/README.md. Needs root. ARGS go to compare.py.
 BENCH_VENV := $(abspath $(TARGET))/bench-venv
 bench-apps: setup
-	$(CARGO) build --locked --release --workspace --bin rekindle --example benchmark
+	$(CARGO) build --locked --release --workspace --bin rekindle --bin rekindle-bench --example benchmark
 	tools/bench/apps/install.sh "$(BENCH_VENV)"
 	"$(BENCH_VENV)/bin/python" tools/bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
 # `make paper` on the optimised build. Copies its results into docs/reference/benchmarks.md and the README. Needs an idle machine for ten minutes.
-evaluation: measure
-	PYTHONDONTWRITEBYTECODE=1 $(TARGET)/measure/rekindle $(PAPER) --in-turn
+evaluation: setup
+	$(BUILD_MEASURE) -p rekindle-bench --bin rekindle-bench
+	PYTHONDONTWRITEBYTECODE=1 $(TARGET)/measure/rekindle-bench $(PAPER) --in-turn
 	python3 tools/bench/evaluation.py $(TARGET)/paper
 
 # Time and peak memory of the front end by shape and size of a protocol; see protocol/benches/front_end.rs.

@@ -1,21 +1,23 @@
 //! Defines `AgentConfig`, and starts, drains and shuts down an agent with its keeper, its server and its link to the leader.
 
 use std::ffi::OsString;
-use std::fmt;
 use std::fs::{File, TryLockError};
-use std::io;
 use std::net::TcpListener;
-use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, TryStreamExt};
 use rekindle_blobs::{Blobs, Janitor};
 use rekindle_files::Links;
+use rekindle_model::cluster::agents::check_agent;
+use rekindle_model::cluster::traits::AgentProfile;
+use rekindle_model::ids::{AgentId, NodeId};
+use rekindle_model::revision::resources::Resources;
 use rekindle_net::encryption::{self, DataKey};
 use rekindle_net::secret::{ClusterSecret, Credential, Guard, SecretError};
 use rekindle_net::server::incoming::{Connection, ConnectionLimits, incoming};
@@ -28,10 +30,6 @@ use rekindle_processes::launcher::{Launcher, descriptors};
 use rekindle_processes::log::{LogSink, tracing_sink};
 use rekindle_proto::v1::remote_workers_server::RemoteWorkersServer;
 use rekindle_rpc::Client;
-use rekindle_statemachine::agents::check_agent;
-use rekindle_statemachine::apps::resources::Resources;
-use rekindle_statemachine::ids::{AgentId, NodeId};
-use rekindle_statemachine::traits::AgentProfile;
 use rekindle_wire::limits::Limits;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -39,10 +37,10 @@ use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
-use crate::apps::{Apps, Inventory, Probe, ServiceSteps};
 use crate::error::{AgentError, StartError};
 use crate::link::events::EventHook;
 use crate::link::{ClusterIdentity, Link, LinkSetup};
+use crate::shell::{Apps, Inventory, Probe, ServiceSteps};
 
 /// How long a start waits for a blob store that does not answer.
 const REWRAP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,8 +68,6 @@ pub struct AgentConfig {
     pub blobs: Option<String>,
     /// The host's labels, such as `gpu` or `zone=a`.
     pub labels: Vec<String>,
-    /// The maximum number of roles.
-    pub capacity: Option<NonZeroU32>,
     /// Counted resources for the roles of apps, such as `gpu`. With `None`, the agent accepts every session and assigns no GPU.
     pub resources: Option<Resources>,
     /// Limits on incoming connections from other agents.
@@ -101,7 +97,6 @@ impl AgentConfig {
             data_dir: None,
             blobs: None,
             labels: Vec::new(),
-            capacity: None,
             resources: Some(Resources::new()),
             connections: ConnectionLimits::default(),
             log: tracing_sink(),
@@ -123,7 +118,7 @@ impl AgentConfig {
     }
 
     fn traits(&self) -> AgentProfile {
-        AgentProfile { labels: self.labels.iter().cloned().collect(), capacity: self.capacity.map(NonZeroU32::get) }
+        AgentProfile { labels: self.labels.iter().cloned().collect(), capacity: None }
     }
 }
 
@@ -204,7 +199,6 @@ impl Agent {
             token,
             identity,
             labels: config.labels,
-            capacity: config.capacity,
             apps: Arc::clone(&apps),
             leader,
             hook: config.hook,

@@ -3,10 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
+use rekindle_model::ids::AgentId;
+use rekindle_model::reply::Rejection;
 use rekindle_net::secret::SecretError;
 use rekindle_rpc::ClientError;
-use rekindle_statemachine::command::Rejection;
-use rekindle_statemachine::ids::AgentId;
 
 /// Why an agent does not start.
 #[derive(Debug, thiserror::Error)]

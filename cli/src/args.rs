@@ -28,7 +28,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use rekindle_bench::Bench;
 use rekindle_console::terminal::format::{Colour, Format, LogFormat};
 use rekindle_net::secret::variables;
 
@@ -213,9 +212,6 @@ pub(crate) enum Command {
     /// Collect diagnostics from a cluster
     #[command(subcommand)]
     Debug(DebugCommand),
-    /// Run benchmarks on this machine
-    #[command(subcommand)]
-    Bench(Bench),
     /// The shared worker that runs JSON-lines workers as the roles of an app
     #[command(hide = true)]
     JsonLines {

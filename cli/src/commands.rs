@@ -1,18 +1,28 @@
 //! Groups the implementations of the commands by subject, and holds the helpers that they share, such as creating a cluster client.
 
-pub(crate) mod apps;
+pub(crate) mod app;
 mod changes;
 pub(crate) mod cluster;
 mod data_dir;
 pub(crate) mod debug;
+pub(crate) mod deploy;
+mod inputs;
+pub(crate) mod mcp;
+pub(crate) mod project;
 pub(crate) mod protocol;
+pub(crate) mod schedules;
+pub(crate) mod session;
+pub(crate) mod shared;
+mod text;
+mod watch;
+pub(crate) mod worker;
 
 use std::time::Duration;
 
 use anyhow::Result;
-use rekindle_console::apps::payload;
 use rekindle_console::exit;
 use rekindle_console::runtime::{Interrupts, block_on, block_on_agent};
+use rekindle_console::sessions::payload;
 use rekindle_rpc::Client;
 use serde_json::value::RawValue;
 

@@ -18,6 +18,8 @@ use rekindle_node::{ExitKind, StartError};
 use tracing_subscriber::EnvFilter;
 
 use crate::args::{Cli, Command, Global, settings};
+use crate::commands::project::{demo, dev, init, lint, run, test};
+use crate::commands::{deploy, mcp, schedules, session, shared, worker};
 
 #[global_allocator]
 static ALLOCATOR: rekindle_os::heap::Allocator = rekindle_os::heap::Allocator;
@@ -26,8 +28,7 @@ static ALLOCATOR: rekindle_os::heap::Allocator = rekindle_os::heap::Allocator;
 fn main() {
     let code = run();
     // Commands flush their own output. A flush here could wait for a thread that is blocked on a stalled reader.
-    // `ExitCode` does not reveal its number.
-    rekindle_os::exit((0..=u8::MAX).find(|status| ExitCode::from(*status) == code).unwrap_or(1))
+    exit::end(code)
 }
 
 fn run() -> ExitCode {
@@ -71,25 +72,25 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
     rekindle_console::apps::describe::node::register_package(embedded::TYPESCRIPT_PACKAGE);
     global.resolve_https();
     global.configure_encryption()?;
-    let _embedded = commands::apps::shared::discovery::redirect(&mut global, &command)?;
+    let _embedded = shared::discovery::redirect(&mut global, &command)?;
     match command {
-        Command::Worker(worker) => commands::apps::worker::run(&worker, &global, output),
-        Command::Embedded(embedded) => commands::apps::shared::run(&embedded, &global, output),
-        Command::Demo(demo) => commands::apps::demo::run(&demo, &global, output),
-        Command::Init(init) => commands::apps::init::run(&init, output),
-        Command::Run(run) => commands::apps::run::run(&run, &global, output),
-        Command::Dev(dev) => commands::apps::dev::run(&dev, &global, output),
-        Command::Deploy(deploy) => commands::apps::deploy::run(&deploy, &global, output),
-        Command::Schedule(schedule) => commands::apps::schedules::run(&schedule, &global, output),
-        Command::App(app) => commands::apps::manage(&app, &global, output),
-        Command::Check(check) => commands::apps::lint::run(&check, output),
-        Command::Test(test) => commands::apps::test::run(&test, &global, output),
-        Command::Mcp(mcp) => commands::apps::mcp::run(&mcp, &global),
+        Command::Worker(worker) => worker::run(&worker, &global, output),
+        Command::Embedded(embedded) => shared::run(&embedded, &global, output),
+        Command::Demo(demo) => demo::run(&demo, &global, output),
+        Command::Init(init) => init::run(&init, output),
+        Command::Run(run) => run::run(&run, &global, output),
+        Command::Dev(dev) => dev::run(&dev, &global, output),
+        Command::Deploy(deploy) => deploy::run(&deploy, &global, output),
+        Command::Schedule(schedule) => schedules::run(&schedule, &global, output),
+        Command::App(app) => commands::app::manage(&app, &global, output),
+        Command::Check(check) => lint::run(&check, output),
+        Command::Test(test) => test::run(&test, &global, output),
+        Command::Mcp(mcp) => mcp::run(&mcp, &global),
         Command::JsonLines { spec } => rekindle_console::runtime::block_on_one_thread(async {
             let serve = async { rekindle_agent::json_lines::serve(serde_json::from_str(&spec)?).await };
             serve.await.context("only an agent starts `rekindle json-lines`").and(Ok(ExitCode::SUCCESS))
         }),
-        Command::StandIn(stand_in) => commands::apps::test::stand_in(&stand_in),
+        Command::StandIn(stand_in) => test::stand_in(&stand_in),
         Command::Node(node) => commands::cluster::node::run(node, &settings, &global, output),
         Command::Agent(agent) => commands::cluster::agent::run(agent, &settings, &global, output),
         Command::Cluster(cluster) => commands::cluster::run(&cluster, &global, output),
@@ -97,12 +98,9 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Health { agent, .. } => commands::cluster::health::run(agent.as_deref(), &global, output),
         Command::Tls(tls) => commands::cluster::tls::run(&tls, output),
         Command::Protocol(protocol) => commands::protocol::run(protocol, &global, output),
-        Command::Session(session) => commands::apps::session::run(&session, &global, output),
-        Command::Recovery(recovery) => commands::apps::session::recoveries::run(&recovery, &global, output),
+        Command::Session(session) => session::run(&session, &global, output),
+        Command::Recovery(recovery) => session::recoveries::run(&recovery, &global, output),
         Command::Debug(debug) => commands::debug::run(&debug, &global, output),
-        Command::Bench(bench) => {
-            rekindle_bench::run(bench, &rekindle_bench::Global { log: global.log, timeout: global.timeout }, output)
-        }
         Command::Keeper => Err(exit::usage("`keeper` takes no flags")),
         Command::Completions { shell } => {
             // Generate into memory first, because `clap_complete` panics on a write error.

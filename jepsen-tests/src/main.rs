@@ -15,7 +15,7 @@ use rekindle_jepsen::schedule::{self, PlannedFault};
 use rekindle_jepsen::sim::{self, Case, CaseRunner, Workload};
 use rekindle_jepsen::verdict::Verdict;
 use rekindle_jepsen::{compose, search};
-use rekindle_statemachine::features::Level;
+use rekindle_model::cluster::features::Level;
 
 /// The exit status if this machine cannot perform the run; automake and other tools treat it as "skipped".
 const EXIT_SKIPPED: u8 = 77;

@@ -16,22 +16,22 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use chrono::DateTime;
+use rekindle_model::cluster::features::Level;
+use rekindle_model::ids::{Generation, NodeId, SessionId};
+use rekindle_model::values::blobs::Reference;
+use rekindle_model::values::checkpoint_files::Blob;
 use rekindle_net::encryption::FileReader;
+use rekindle_state::entry::Entry;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::blobs::Reference;
-use rekindle_statemachine::command::Entry;
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{Generation, NodeId, SessionId};
-use rekindle_statemachine::saved::Blob;
 use serde::Serialize;
 
 pub use self::file::CHECKPOINTS;
 use self::file::{Header, Verified};
 pub use self::survivor::Survivor;
 use crate::error::StartError;
+use crate::history::pages::References;
+use crate::history::residue;
 use crate::membership::participation::{self, ClusterIdentity};
-use crate::raft::history::pages::References;
-use crate::raft::history::residue;
 use crate::raft::store::replay::apply_offline;
 use crate::raft::store::restore;
 use crate::state::history_buffer::{HistoryBuffer, PREFIX, TABLE, on_disk};
@@ -196,7 +196,7 @@ impl Restoration {
             from,
             paused: false,
             paused_schedules: Vec::new(),
-            has_deployments: state.sessions().any(|session| !session.has_ended()),
+            has_deployments: state.state().deployments.sessions().any(|session| !session.has_ended()),
         };
         Ok(Restoration { restored, identity, state, history, source: None, folder: folder.to_owned() })
     }
@@ -248,12 +248,12 @@ impl Restoration {
     ) -> Result<Restored, BackupError> {
         let Restoration { restored, identity, mut state, history, source, folder } = self;
         // Only a backup of level 6 has exactly the records of its state.
-        let is_exact = source.is_some() && state.apps().history().is_indexed_in_store();
+        let is_exact = source.is_some() && state.state().apps().history().is_indexed_in_store();
         let node = NodeId(restored.node);
         state.note_nodes([node]);
         state.mark_restored(&restored.from.saved_at());
         data_dir::fill(&folder, &restored.cluster, node, |disk| {
-            if state.apps().history().is_indexed_in_store() {
+            if state.state().apps().history().is_indexed_in_store() {
                 disk.compress(TABLE)?;
             }
             older_history(disk)?;
@@ -265,7 +265,7 @@ impl Restoration {
             let (buffer, index) = (HistoryBuffer::default(), restored.from.index + INDEX_GAP);
             buffer.push_effects(index, state.restore_into_new_cluster(node, &rand::random()));
             let index = apply_all(disk, (&mut state, buffer), index, next_entry)?;
-            let mut marks = restore::write(disk, node, endpoint, index, &Bytes::from(state.snapshot()))?;
+            let mut marks = restore::write(disk, node, endpoint, index, &Bytes::from(state.state().snapshot()))?;
             marks.push(participation::keep(identity));
             Ok(marks)
         })?;
@@ -274,8 +274,8 @@ impl Restoration {
 }
 
 /// Deletes the history records that do not belong to the state after the entry at `index`, and recounts the others.
-fn audit(disk: &dyn Disk, state: &mut StateMachine, index: u64) -> io::Result<()> {
-    let (mut audit, mut next) = (state.begin_audit(index), Some(on_disk(&[])));
+fn audit(disk: &dyn Disk, machine: &mut StateMachine, index: u64) -> io::Result<()> {
+    let (mut audit, mut next) = (machine.begin_audit(index), Some(on_disk(&[])));
     while let Some(from) = next.take() {
         let buffer = HistoryBuffer::default();
         disk.scan(TABLE, &from, &on_disk(&[u8::MAX]), &mut |key, value| {
@@ -288,7 +288,7 @@ fn audit(disk: &dyn Disk, state: &mut StateMachine, index: u64) -> io::Result<()
         })?;
         disk.write(&buffer.pending().ops(), Durability::Buffered)?;
     }
-    state.finish_audit(&audit);
+    machine.finish_audit(&audit);
     Ok(())
 }
 
@@ -319,14 +319,19 @@ fn read(path: &Path) -> Result<(Contents, StateMachine, blake3::Hash), BackupErr
         .and_then(|source| file::read(source, note))
         .map_err(|error| BackupError::File { path: path.to_owned(), reason: error.to_string() })?;
     let mut contents = contents(header, &state, end);
-    let values: BTreeMap<_, _> =
-        state.apps().references().chain(references.kept_by(state.apps())).map(|it| (it.name, it)).collect();
+    let values: BTreeMap<_, _> = state
+        .state()
+        .apps()
+        .references()
+        .chain(references.kept_by(state.state().apps()))
+        .map(|it| (it.name, it))
+        .collect();
     contents.blobs.extend(values.into_values().map(StoredBlob::Value));
     Ok((contents, state, checksum))
 }
 
-fn contents(header: Header, state: &StateMachine, state_end: u64) -> Contents {
-    let live = || state.sessions().filter(|session| !session.has_ended());
+fn contents(header: Header, machine: &StateMachine, state_end: u64) -> Contents {
+    let live = || machine.state().deployments.sessions().filter(|session| !session.has_ended());
     let mut blobs = Vec::new();
     for session in live() {
         for (role, known) in (0..).zip(&session.roles) {
@@ -338,15 +343,15 @@ fn contents(header: Header, state: &StateMachine, state_end: u64) -> Contents {
     Contents {
         blobs,
         state_end,
-        level: state.level(),
+        level: machine.state().level(),
         cluster: header.cluster,
         identity: header.identity.map_or_default(|identity| identity.to_string()),
         index: header.index,
-        saved_at_ms: state.app_time().0,
+        saved_at_ms: machine.app_time().0,
         release: header.release,
-        sessions: live().count() + state.apps().unfinished(),
+        sessions: live().count() + machine.state().apps().unfinished(),
         sessions_with_blobs: live().filter(|session| session.has_blobs()).count(),
-        protocols: state.protocols().count(),
+        protocols: machine.state().deployments.protocols().count(),
     }
 }
 
@@ -356,11 +361,11 @@ mod tests {
     use std::net::TcpListener;
     use std::time::Duration;
 
+    use rekindle_model::cluster::access::{Access, Permission, TokenDigest};
+    use rekindle_model::ids::{EntryTime, TokenName};
     use rekindle_proto::v1;
     use rekindle_rpc::Client;
-    use rekindle_statemachine::access::{Access, Permission, TokenDigest};
-    use rekindle_statemachine::command::Command;
-    use rekindle_statemachine::ids::{EntryTime, TokenName};
+    use rekindle_state::entry::EntryCommand;
 
     use super::file::tests::saved;
     use super::*;
@@ -406,7 +411,7 @@ mod tests {
         let (file, folder) = (place.path().join("saved"), place.path().join("node"));
         let access = Access::unlimited(Permission::Read);
         let command =
-            Command::CreateToken { token: TokenName("before".to_owned()), digest: TokenDigest([7; 32]), access };
+            EntryCommand::CreateToken { token: TokenName("before".to_owned()), digest: TokenDigest([7; 32]), access };
         let mut state = StateMachine::default();
         state.apply(41, &Entry { time: EntryTime(5), proposer: NodeId(1), request: None, command, lookups: None });
         state.note_nodes([1, 2, 3].map(NodeId));

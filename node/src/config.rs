@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rekindle_model::cluster::features::Level;
+use rekindle_model::ids::NodeId;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::server::incoming::ConnectionLimits;
 use rekindle_net::transport::Transport;
 use rekindle_rpc::{Client, ClientError};
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::NodeId;
 
 use crate::net::connector::Connector;
 use crate::runtime::clock::{Clock, SystemClock};

@@ -3,10 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
+use rekindle_model::cluster::features::Level;
+use rekindle_model::ids::NodeId;
 use rekindle_net::encryption::KeyError;
 use rekindle_rpc::ClientError;
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::NodeId;
 
 use crate::runtime::exit::{ExitKind, is_full};
 

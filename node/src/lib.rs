@@ -9,16 +9,22 @@
 //! * `admission`: fair queueing, rate limits, and the pool for expensive requests;
 //! * `storage`: durable tables behind a single batching writer;
 //! * `state`: the applied state machine, its event journal, attached agents and metrics;
+//! * `history`: the records of finished and offloaded sessions on this node's disk, with their search index;
 //! * `raft`: consensus; the only module that uses the Raft library;
 //! * `membership`: bootstrap, joining, membership changes and feature levels;
 //! * `leases`: agent leases and the leader's loop that expires them;
 //! * [`backup`]: saving the cluster state to a file and restoring it;
-//! * `services`: the gRPC services and their authorization.
+//! * `access`: the authorization and audit of client requests;
+//! * `leader`: the scheduler, rollouts, erasure and the leader's other work;
+//! * `services`: the gRPC services.
 
+mod access;
 mod admission;
 pub mod backup;
 pub mod config;
 mod error;
+mod history;
+mod leader;
 mod leases;
 mod membership;
 mod net;
@@ -36,26 +42,27 @@ pub use net::connector::Connector;
 pub use raft::LIBRARY_LOG;
 pub use raft::consensus::inspection::{Content, LeaderTerm, LoggedEntry, RaftStatus};
 pub use rekindle_files::Volume;
-pub use rekindle_statemachine::features::Level;
-pub use rekindle_statemachine::ids::NodeId;
+pub use rekindle_model::cluster::features::Level;
+pub use rekindle_model::ids::NodeId;
 pub use runtime::exit::{ExitKind, end};
 pub use runtime::simulation::seed_thread;
 pub use runtime::{clock, mutants};
-pub use services::audit::AUDIT_LOG;
 pub use services::cluster::observer::{Observer, Recovered};
 pub use start::{RunningNode, start, start_with};
 pub use storage::free_space::FreeSpace;
 pub use storage::writer::WriterMode;
 pub use storage::{Disk, Durability, FrozenTable, Op, Span, Table, Visit};
 
+pub use crate::access::audit::AUDIT_LOG;
+
 /// The leader's decisions about apps that need no running node, for a cluster that is simulated in one thread.
 pub mod apps {
-    pub use crate::services::apps::directives::Directives;
-    pub use crate::services::apps::revisions::changes::Changes;
-    pub use crate::services::apps::revisions::manifest::{local_revision, partial_revision, service_revision};
-    pub use crate::services::apps::revisions::sizes::for_test;
-    pub use crate::services::apps::revisions::verdicts::{Verdict, count_verdict};
-    pub use crate::services::apps::scheduler::children::child_starts;
-    pub use crate::services::apps::scheduler::wakes;
-    pub use crate::services::apps::sessions::exports::{Exported, SessionTrials};
+    pub use crate::leader::directives::Directives;
+    pub use crate::leader::revisions::changes::Changes;
+    pub use crate::leader::revisions::manifest::{local_revision, partial_revision, service_revision};
+    pub use crate::leader::revisions::sizes::for_test;
+    pub use crate::leader::revisions::verdicts::{Verdict, count_verdict};
+    pub use crate::leader::scheduler::children::child_starts;
+    pub use crate::leader::scheduler::wakes;
+    pub use crate::services::sessions::exports::{Exported, SessionTrials};
 }

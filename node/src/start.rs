@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use futures::Stream;
 use futures::future::BoxFuture;
+use rekindle_model::limits::BLOB_BYTES;
 use rekindle_net::log_throttle::LogThrottle;
 use rekindle_net::secret::{ClusterSecret, Guard};
 use rekindle_net::server::incoming::incoming;
@@ -16,7 +17,6 @@ use rekindle_proto::v1::app_hosts_server::AppHostsServer;
 use rekindle_proto::v1::applications_server::ApplicationsServer;
 use rekindle_proto::v1::cluster_server::ClusterServer;
 use rekindle_proto::v1::identity_server::IdentityServer;
-use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, watch};
@@ -30,43 +30,40 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 pub use self::running::RunningNode;
+use crate::access::authorization::Admission;
+use crate::access::replies::Reviewed;
 use crate::admission::blocking_pool::{BlockingPool, WorkLimiter};
 use crate::admission::rate_limit::RateLimiter;
 use crate::config::{Environment, NodeConfig};
 use crate::error::{Refusal, StartError};
+use crate::leader::handle::ClusterHandle;
+use crate::leader::scheduler::Scheduler;
 use crate::leases::Leases;
 use crate::leases::leader::Leader;
-use crate::membership::bootstrap;
 use crate::membership::clock_sync::ClockSync;
 use crate::membership::discovery::Discovery;
 use crate::membership::feature_level::Levels;
-use crate::membership::join;
 use crate::membership::leader_transfer::LeaderTransfer;
 use crate::membership::members::{ExpectedNodes, Members};
 use crate::membership::participation::{Gate, Participation};
 use crate::membership::peer_info::PeerInfoClient;
-use crate::membership::peers;
 use crate::membership::round_trips::RoundTrips;
+use crate::membership::{bootstrap, join, peers};
 use crate::net::connector::Connector;
 use crate::raft::consensus::engine::{self, Engine};
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::runtime::simulation::is_simulated;
 use crate::runtime::threads::Threads;
 use crate::runtime::{exit, memory};
-use crate::services::MESSAGE_LIMIT;
-use crate::services::apps::AppsService;
-use crate::services::apps::hosts::AppHostsService;
-use crate::services::apps::scheduler::Scheduler;
-use crate::services::authorization::Admission;
-use crate::services::cluster::ClusterService;
+use crate::services::agent_stream::AgentStreams;
+use crate::services::applications::AppsService;
 use crate::services::cluster::agents::AgentsService;
-use crate::services::cluster::identity::{self as introductions, IdentityService};
+use crate::services::cluster::identity::IdentityService;
 use crate::services::cluster::observer::{Observed, Observer};
-use crate::services::cluster::{keys, replication};
-use crate::services::reflection;
+use crate::services::cluster::{ClusterService, identity as introductions, keys, replication};
 use crate::services::relay::Relay;
-use crate::services::replies::Reviewed;
 use crate::services::server::{ServerSecurity, serve};
+use crate::services::{MESSAGE_LIMIT, reflection};
 use crate::state::capacity::{Capacity, snapshot_space};
 use crate::state::hub::Hub;
 use crate::state::metrics::MeasuredDisk;
@@ -157,9 +154,9 @@ where
         Writer::start(Arc::clone(&disk), environment.writer, space).map_err(|error| recovery(error.to_string()))?;
     let connector = Arc::clone(&environment.connector);
     let guard = Guard::new(config.secret.clone());
-    let (store, queue, state) = (Arc::clone(&disk), writer.clone(), Arc::clone(&replica));
+    let (store, queue, machine) = (Arc::clone(&disk), writer.clone(), Arc::clone(&replica));
     let engine =
-        engine::start(config.clone(), environment, store, queue, state, guard, (Handle::current(), stop.clone()));
+        engine::start(config.clone(), environment, store, queue, machine, guard, (Handle::current(), stop.clone()));
     let engine = threads.run(Box::pin(engine)).await.map_err(|error| recovery(error.to_string()))?;
     let engine = engine.map_err(|error| {
         unsupported_level(&config, &replica).map_or_else(|| recovery(error.to_string()), StartError::Refused)
@@ -180,10 +177,13 @@ where
         let replica = Arc::clone(&replica);
         let note_free = move |bytes| {
             capacity.set_free_bytes(bytes);
-            let state = replica.state();
-            let lacks_disk = capacity.lacks_disk(&state);
-            replica.apps().lacks_disk.send_if_modified(|known| std::mem::replace(known, lacks_disk) != lacks_disk);
-            snapshot_space(state.app_index().bytes())
+            let machine = replica.machine();
+            let lacks_disk = capacity.lacks_disk(&machine);
+            replica
+                .notifications()
+                .lacks_disk
+                .send_if_modified(|known| std::mem::replace(known, lacks_disk) != lacks_disk);
+            snapshot_space(machine.index().bytes())
         };
         let watching = free_space::watch(free_space, limits, reserve, Arc::new(space_tx), note_free);
         tasks.spawn(stop.clone().run_until_cancelled_owned(watching));
@@ -366,27 +366,30 @@ fn services(
     let (health, health_service) = tonic_health::server::health_reporter();
     tasks.spawn(stop.clone().run_until_cancelled_owned(report_health(consensus.clone(), health)));
     let limiter = WorkLimiter::new();
-    let cluster = ClusterService {
+    let handle = ClusterHandle {
         cluster: config.cluster.clone(),
-        started: Instant::now(),
         consensus: consensus.clone(),
         replica: Arc::clone(&replica),
         networks: BlockingPool::new(&limiter),
         changes: Arc::default(),
         limiter,
-        saving: WorkLimiter::new(),
-        hub: Arc::clone(&hub),
         leases: Arc::clone(&leases),
         members: Arc::clone(members),
-        levels: Arc::clone(&levels),
-        admission: admission.clone(),
-        observer: Observer::of(observed),
         capacity: observed.capacity.clone(),
         embedded_workers: config.embedded_workers,
         archive_after: config.archive_after,
         offload_after: config.offload_after,
         public_url: config.public_url.clone(),
         stop: stop.clone(),
+    };
+    let cluster = ClusterService {
+        handle,
+        started: Instant::now(),
+        saving: WorkLimiter::new(),
+        hub: Arc::clone(&hub),
+        levels: Arc::clone(&levels),
+        admission: admission.clone(),
+        observer: Observer::of(observed),
     };
     let (admission, guard) = (admission.clone(), admission.guard.clone());
     let gate = Gate::of(&participation);
@@ -447,19 +450,25 @@ fn spawn_monitors(node: &Arc<Observed>, peer_client: &PeerInfoClient, tasks: &Ta
 }
 
 /// The services of applications, with the leader's scheduler behind them.
-fn add_applications(routes: Routes, cluster: &ClusterService, relay: &Relay, tasks: &TaskTracker) -> Routes {
-    let ClusterService { consensus, replica, admission, stop, .. } = cluster.clone();
+fn add_applications(routes: Routes, service: &ClusterService, relay: &Relay, tasks: &TaskTracker) -> Routes {
+    let cluster = &service.handle;
+    let admission = Arc::clone(&service.admission);
+    let ClusterHandle { consensus, replica, stop, .. } = cluster.clone();
     let scheduler = Scheduler::new(cluster.clone());
     tasks.spawn(stop.clone().run_until_cancelled_owned(scheduler.run()));
     let cluster = Arc::new(cluster.clone());
-    let hosts = AppHostsServer::new(AppHostsService {
+    let hosts = AppHostsServer::new(AgentStreams {
         consensus,
         replica,
         tasks: tasks.clone(),
         stop,
         cluster: Arc::clone(&cluster),
     });
-    let apps = ApplicationsServer::new(AppsService { cluster, cancellations: Arc::default() });
+    let apps = ApplicationsServer::new(AppsService {
+        cluster,
+        admission: Arc::clone(&admission),
+        cancellations: Arc::default(),
+    });
     routes.add_service(InterceptedService::new(relay.around(hosts), admission.guard.clone())).add_service(
         InterceptedService::new(
             relay.around(Reviewed(apps.max_decoding_message_size(BLOB_BYTES + MESSAGE_LIMIT))),

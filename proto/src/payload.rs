@@ -90,7 +90,7 @@ impl Format {
     /// # Panics
     /// Never for types that derive [`Serialize`] and hold no sequence of unknown length.
     pub fn encode<T: Serialize + ?Sized>(self, value: &T) -> Vec<u8> {
-        rekindle_statemachine::codec::versioned(self.version, value)
+        rekindle_model::encoding::bytes::versioned(self.version, value)
     }
 
     /// Checks the version byte, and decodes the value that follows.

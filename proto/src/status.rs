@@ -7,10 +7,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use rekindle_statemachine::apps::command::Refusal;
-use rekindle_statemachine::command::Rejection;
-use rekindle_statemachine::ids::NodeId;
-use rekindle_statemachine::printable;
+use rekindle_model::ids::NodeId;
+use rekindle_model::printable;
+use rekindle_model::reply::{Refusal, Rejection};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -177,7 +176,7 @@ impl RequestError {
 
     fn retry_after(&self) -> Option<Duration> {
         match self {
-            RequestError::Rejected(Rejection::App(Refusal::QueueFull(_)))
+            RequestError::Rejected(Rejection::Refused(Refusal::QueueFull(_)))
             | RequestError::Unfit { reason: HISTORY_FULL, .. } => Some(FULL_RETRY_DELAY),
             RequestError::Rejected(_)
             | RequestError::Invalid { .. }
@@ -211,7 +210,7 @@ impl RequestError {
 
 impl From<Refusal> for RequestError {
     fn from(refusal: Refusal) -> Self {
-        Rejection::App(refusal).into()
+        Rejection::Refused(refusal).into()
     }
 }
 
@@ -278,7 +277,7 @@ pub fn rejection_code(rejection: &Rejection) -> (Code, &'static str) {
         Rejection::TokenExists(_) => (Code::AlreadyExists, "TOKEN_EXISTS"),
         Rejection::Early { .. } => (Code::FailedPrecondition, "EARLY"),
         Rejection::UnknownToken(_) => (Code::NotFound, "UNKNOWN_TOKEN"),
-        Rejection::App(refusal) => match refusal {
+        Rejection::Refused(refusal) => match refusal {
             Refusal::UnknownApp(_) => (Code::NotFound, "UNKNOWN_APP"),
             Refusal::UnknownWorkflow(_) => (Code::NotFound, "UNKNOWN_WORKFLOW"),
             Refusal::UnknownCallback | Refusal::WithdrawnCallback => (Code::NotFound, "UNKNOWN_CALLBACK"),
@@ -377,8 +376,9 @@ fn foreign(status: &Status, retry_after: Duration) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+    use rekindle_model::ids::SessionId;
+
     use super::*;
-    use rekindle_statemachine::ids::SessionId;
 
     #[test]
     fn a_refusal_round_trips_through_a_status() {

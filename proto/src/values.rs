@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
+use rekindle_model::ids::SessionKey;
+use rekindle_model::limits::BLOB_BYTES;
+use rekindle_model::values::blobs::{Name, Reference};
+use rekindle_model::values::checkpoint_files::Blob;
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::blobs::{Name, Reference};
-use rekindle_statemachine::apps::limits::BLOB_BYTES;
-use rekindle_statemachine::ids::SessionKey;
-use rekindle_statemachine::saved::Blob;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;

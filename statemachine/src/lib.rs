@@ -1,54 +1,23 @@
-//! Implements the state machine that the nodes replicate with Raft. It holds the protocols, sessions, agents, failures and recoveries.
+//! Implements the rules of the state machine that the nodes replicate with Raft. Its data is in `rekindle-model`, and the state that the
+//! rules change is in `rekindle-state`.
 //!
 //! Pure and synchronous: [`StateMachine::apply`] takes an entry, and returns a reply and the effects that the leader is
 //! to carry out. Time and ids come in with the entry. The same entries give the same bytes on every node.
 //!
 //! Invariants
-//! * `apply` is total: a bad command is refused with a [`Rejection`](command::Rejection) and changes nothing but time
+//! * `apply` is total: a bad command is refused with a [`Rejection`](rekindle_model::reply::Rejection) and changes nothing but time
 //!   and the client table;
-//! * effects may be lost with a leader: [`StateMachine::outstanding`] returns every directive that is still
-//!   outstanding.
+//! * effects may be lost with a leader, because the next one derives every directive from the state;
+//! * an entry changes at most one session, apart from its parent and children, the receivers of its signals, its successors in queues, and
+//!   expiring history;
+//! * a session is assigned to at most one agent, and only reports of the current assignment are applied, once each and in order;
+//! * a session that an agent runs is never offloaded;
+//! * an id is in use from the start of its session until its history expires, and starts nothing in that time.
 //!
-//! Modules form layers, each of which uses only those before it: ids and limits, `reply`, `cluster`, the sessions ([`apps`], and
-//! `deployment` for those that earlier releases stored), [`command`], the [`machine`] that dispatches entries, and its [`codec`].
+//! The [`rules`] change the state, the [`views`] only read it, and the [`StateMachine`] dispatches entries.
 
-pub mod apps;
-pub mod backoff;
-mod cluster;
-pub mod codec;
-pub mod command;
-mod cost;
-mod deployment;
-mod encoding;
-pub mod ids;
-pub mod limits;
-pub mod machine;
-pub mod printable;
-mod reply;
-pub mod shared;
+mod machine;
+pub mod rules;
+pub mod views;
 
-pub use cluster::{access, features, tokens, traits};
-pub use deployment::command::waiting;
-pub use deployment::rules::start::check_spec;
-pub use deployment::{effect, events, protocols, recovery, saved, session, spec};
-pub use machine::queries::Outstanding;
-pub use machine::state::State;
-pub use machine::{Applied, StateMachine};
-
-pub mod agents {
-    pub use crate::cluster::agents::{Agent, check_agent, check_label};
-    pub use crate::deployment::views::{AckKind, AwaitedAck};
-}
-
-pub mod import {
-    pub use crate::machine::deployment::stable_line::{
-        CHECKPOINT, Destination, FILE_STATE, ImportRequest, ImportedCheckpoint, RoleMode, StableLine, StableRole,
-        family_sizes,
-    };
-    pub use crate::machine::deployment::summaries::{NO_REVISION, StoredSession};
-}
-
-pub mod reasons {
-    pub use crate::deployment::reasons::{DeadlockRemedy, FailureReason, StopReason};
-    pub use crate::reply::reasons::{Immovable, InvalidReason, Quantity};
-}
+pub use self::machine::{Applied, StateMachine};

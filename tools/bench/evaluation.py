@@ -29,5 +29,5 @@ def publish(results: Path, root: Path) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("results", type=Path, help="the directory that `rekindle bench strategies --paper --out` has written")
+    parser.add_argument("results", type=Path, help="the directory that `rekindle-bench strategies --paper --out` has written")
     publish(parser.parse_args().results, Path(__file__).parents[2])

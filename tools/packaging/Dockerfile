@@ -1,4 +1,5 @@
 # The release image, for nodes, agents and the CLI. `dist.sh` builds it, with the wheels of Rekindle, its dependencies and uv in wheels/.
+# Debian 12 has Python 3.11, on which the tests run. Stored bundles use the Python of the image.
 ARG BASE=debian:bookworm-slim
 
 FROM ${BASE} AS python

@@ -17,7 +17,7 @@ tsc -p tsconfig.json --noEmit false --outDir "$emitted/typescript" --rootDir . -
 
 # tsc also reports on the exempt files, which the others import.
 grep '^[^#].*\.js$' .eslintignore | sed 's/$/(/' > "$emitted/exempt"
-tsc -p crates/web/tsconfig.json --pretty false | grep -v '^ ' | grep -vFf "$emitted/exempt" && status=1
+tsc -p frontends/web/tsconfig.json --pretty false | grep -v '^ ' | grep -vFf "$emitted/exempt" && status=1
 
 find . \( -name target -o -name dist -o -name build -o -name node_modules -o -name '.?*' \) -prune -o \
     \( -name '*.js' -o -name '*.[cm]js' \) -exec eslint --format unix --quiet {} + || status=1

@@ -11,7 +11,7 @@ kind=$2
 shift 2
 
 # These tests do not depend on real time, so they pass however little CPU time they get.
-pure='package(/^rekindle-(protocol|statemachine|app-core)$/) or (binary_id(=rekindle-jepsen::it) and test(/^(nodes|cuts)::/))'
+pure='package(/^rekindle-(protocol|model|legacy|state|statemachine|agent-core)$/) or (binary_id(=rekindle-jepsen::it) and test(/^(nodes|cuts)::/))'
 case $kind in
     pure) selection=(--profile pure -E "$pure") ;;
     io) selection=(--profile "${REKINDLE_TIER/fast/default}" -E "not ($pure)") ;;

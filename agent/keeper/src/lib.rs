@@ -6,7 +6,7 @@
 //! * [`guard`] is the process between the two: it kills the workers if the keeper dies, and enforces the lease if the
 //!   keeper is late.
 //! * [`keeper`] is the keeper itself; [`process_tree`] finds and signals processes through `/proc`.
-//! * [`lookup`] finds the program of a command; [`launcher`] is the process that executes it, unless a template can
+//! * [`launcher`] is the process that executes a command, unless a template can
 //!   [`fork`] it.
 //!
 //! A worker and all its descendants form a *unit*, including those in their own session. If the keeper may create
@@ -46,7 +46,6 @@ mod launcher;
 #[cfg(target_os = "linux")]
 mod limits;
 pub mod lineage;
-pub mod lookup;
 pub mod messages;
 #[cfg(target_os = "linux")]
 mod oom_kills;

@@ -8,9 +8,9 @@ use std::process::{Command, Stdio};
 
 use nix::errno::Errno;
 
-use crate::lookup::SearchPath;
 use crate::messages::{Program, SpawnError};
 use crate::script;
+use rekindle_os::lookup::SearchPath;
 
 /// Explains why a program that was found cannot be started.
 pub(crate) fn spawn_error(path: &Path, error: &io::Error) -> SpawnError {

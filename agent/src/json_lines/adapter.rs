@@ -12,11 +12,11 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use rekindle_launch::json_lines::Spec;
+use rekindle_model::ids::{Incarnation, SessionId, SessionKey};
+use rekindle_model::import;
+use rekindle_model::values::payload::{JSON, is_json};
 use rekindle_protocol::image::{Direction, State, StateId};
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_statemachine::apps::payload::{JSON, is_json};
-use rekindle_statemachine::ids::{Incarnation, SessionId, SessionKey};
-use rekindle_statemachine::import;
 use rekindle_wire::frames::{CREDIT_BYTES, FILE_CHECKPOINT, FamilyInfo, FromWorker, Take, ToWorker, Undo, credit_cost};
 use rekindle_wire::json_lines::{ACCEPTS, AgentLine, InvalidLine, Start, WorkerLimits, WorkerLine};
 use rekindle_wire::matching::KEYED_MEMO;

@@ -11,11 +11,11 @@ use bytes::BytesMut;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use rekindle_files::{Links, blocking};
-use rekindle_keeper::lookup::SearchPath;
 use rekindle_keeper::messages::End;
 use rekindle_launch::json_lines::{DEADLINE_VARIABLE, Spec};
+use rekindle_model::limits::TEXT_BYTES;
+use rekindle_os::lookup::SearchPath;
 use rekindle_processes::log::LogLines;
-use rekindle_statemachine::apps::limits::TEXT_BYTES;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_wire::json_lines::LineSplitter;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::adapter::{Adapter, Output};
 use super::heartbeat::Heartbeat;
 use super::{ToAgent, send_frame};
-use crate::apps::{TAIL_LINES, describe_end, with_tail};
+use crate::shell::{TAIL_LINES, describe_end, with_tail};
 
 /// How long a process may run without its standard output before its last event.
 const CLOSED_OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use rekindle_net::backoff::Backoff;
+use rekindle_net::backoff::Exponential;
 use rekindle_net::relaying::disable_relay;
 use rekindle_net::transport::Dialer;
 use rekindle_os::load::Load;
@@ -15,7 +16,6 @@ use rekindle_proto::status::{FOREIGN_REFUSAL, Verdict, verdict};
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind;
 use rekindle_proto::v1::agents_client::AgentsClient;
-use rekindle_statemachine::backoff::Exponential;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -23,7 +23,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
 use super::lease::Moment;
-use crate::apps::Route;
+use crate::shell::Route;
 
 const SEND_QUEUE_CAPACITY: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rekindle_statemachine::ids::NodeId;
+use rekindle_model::ids::NodeId;
 
 /// Receives local events.
 pub type EventHook = Arc<dyn Fn(&LocalEvent) + Send + Sync>;

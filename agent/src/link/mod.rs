@@ -13,12 +13,15 @@ mod endpoints;
 pub(crate) mod events;
 mod lease;
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use cluster_identity::ClusterIdentity;
 use futures::FutureExt;
 use rekindle_blobs::Blobs;
+use rekindle_model::cluster::features::Level;
+use rekindle_model::cluster::leases::Host;
+use rekindle_model::ids::{AgentId, AgentInstance, NodeId};
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Dialer;
 use rekindle_os::load::Load;
@@ -27,18 +30,14 @@ use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as AgentMessageKind;
 use rekindle_proto::v1::node_message::Kind as NodeMessageKind;
 use rekindle_rpc::Client;
-use rekindle_statemachine::apps::command::Host;
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{AgentId, AgentInstance, NodeId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::apps::Apps;
+use self::endpoints::{Attached, Endpoints};
+use self::events::{EventHook, LocalEvent};
+use self::lease::{Lease, Moment};
 use crate::error::AgentError;
-pub(crate) use cluster_identity::ClusterIdentity;
-use endpoints::{Attached, Endpoints};
-use events::{EventHook, LocalEvent};
-use lease::{Lease, Moment};
+use crate::shell::Apps;
 
 pub(crate) struct Link {
     agent: AgentId,
@@ -49,7 +48,6 @@ pub(crate) struct Link {
     token: ClusterSecret,
     identity: ClusterIdentity,
     labels: Vec<String>,
-    capacity: Option<NonZeroU32>,
     endpoints: Endpoints,
     /// The client that the agent's other parts use. The link keeps its member list up to date.
     client: Client,
@@ -77,7 +75,6 @@ pub(crate) struct LinkSetup {
     /// The cluster that the agent belongs to.
     pub(crate) identity: ClusterIdentity,
     pub(crate) labels: Vec<String>,
-    pub(crate) capacity: Option<NonZeroU32>,
     pub(crate) apps: Arc<Apps>,
     pub(crate) leader: watch::Sender<Option<NodeId>>,
     pub(crate) hook: EventHook,
@@ -114,7 +111,6 @@ impl Link {
             token: setup.token,
             identity: setup.identity,
             labels: setup.labels,
-            capacity: setup.capacity,
             endpoints,
             client: setup.client,
             apps: setup.apps,
@@ -180,7 +176,7 @@ impl Link {
             held_instance: self.held.map_or(0, |held| held.0),
             token: self.token.digits().to_vec(),
             labels: self.labels.clone(),
-            capacity: self.capacity.map_or(0, NonZeroU32::get),
+            capacity: 0,
             cluster: self.identity.cluster().to_vec(),
             highest_level: Level::HIGHEST.0,
             load: self.measure_load(),

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::sync::Arc;
 
 use rekindle_agent::{Agent, AgentConfig, LocalEvent, RunningAgent};
-use rekindle_statemachine::ids::AgentId;
+use rekindle_model::ids::AgentId;
 use tokio::sync::mpsc;
 
 use crate::leader::{Leader, TEST_TIMEOUT};

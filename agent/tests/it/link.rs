@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use rekindle_agent::{Agent, AgentConfig, AgentError, LocalEvent, StartError};
-use rekindle_statemachine::ids::{AgentId, NodeId};
+use rekindle_model::ids::{AgentId, NodeId};
 
 use crate::host::{Host, config, listener};
 use crate::leader::{Leader, TEST_TIMEOUT};

@@ -1,12 +1,12 @@
 //! Encodes and decodes the frames between an agent and its workers: worker protocol 2, as `agent/wire/README.md` defines it.
 
 mod from_worker;
+mod released;
 mod start;
 mod to_worker;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use rekindle_statemachine::apps::limits;
-use rekindle_statemachine::import;
+use rekindle_model::{import, limits};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -18,8 +18,6 @@ pub const VERSION: u32 = 2;
 /// The flow-control credit that an instance starts with.
 pub const CREDIT_BYTES: u64 = 8 << 20;
 pub const INTENT_BYTES: usize = 768 << 10;
-/// The level of a `log` frame that holds the stack which blocks a worker. The agent makes it from a line of standard error.
-pub const STALL_LEVEL: &str = "rekindle-stall";
 /// In the cause of a worker's death, precedes the last lines of its standard error.
 pub const STDERR_HEADING: &str = "; its standard error ends with:\n";
 /// The content type of a checkpoint that holds a JSON-lines worker's file, after a line of JSON.

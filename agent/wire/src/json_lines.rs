@@ -5,12 +5,11 @@ mod cutter;
 
 use std::path::PathBuf;
 
+use rekindle_model::ids::{Incarnation, SessionId};
+use rekindle_model::printable;
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_statemachine::ids::{Incarnation, SessionId};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-
-use rekindle_statemachine::printable;
 
 pub use self::cutter::LineSplitter;
 

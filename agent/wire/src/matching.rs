@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rekindle_statemachine::apps::rollback::signature::Argument;
+use rekindle_model::interactions::signature::Argument;
 use serde::{Deserialize, Serialize};
 
 /// The key of the memo in which an attached worker sends a digest of its code.

@@ -1,7 +1,6 @@
 //! Declares the subcommands and flags of `rekindle agent`, which runs an agent, and lists, cordons or drains a cluster's agents.
 
 use std::net::SocketAddr;
-use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -90,12 +89,9 @@ pub(crate) struct AgentStart {
     /// Run only the sessions of this namespace: with `ci`, those whose names begin with `ci-`; may be repeated
     #[arg(long = "namespace", value_name = "NAMESPACE")]
     pub(crate) namespaces: Vec<String>,
-    /// Has no effect
-    #[arg(long, value_name = "ROLES")]
-    pub(crate) capacity: Option<NonZeroU32>,
     /// A counted resource that roles of apps may request, such as `gpu=4`; may be repeated. GPUs are assigned through
     /// `CUDA_VISIBLE_DEVICES`
-    #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_statemachine::apps::resources::parse)]
+    #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_model::revision::resources::parse)]
     pub(crate) resources: Vec<(String, u32)>,
     /// Time allowed for moving roles to other agents at shutdown (SIGTERM)
     #[arg(long, default_value = "5s", value_parser = rekindle_files::parse_duration)]

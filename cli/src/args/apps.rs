@@ -1,4 +1,4 @@
-//! Declares the arguments of `rekindle dev`, `deploy`, `check` and `app …`, and of the parts of `session …` for apps.
+//! Declares the arguments of `rekindle dev`, `deploy`, `check` and `app …`, and those with which `session …` starts and operates sessions.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Arg, Args, Subcommand};
 use rekindle_console::apps::millis;
-use rekindle_console::apps::views::parse_status;
+use rekindle_console::sessions::views::parse_status;
 use rekindle_files::{parse_duration, parse_duration_or_seconds};
 use rekindle_proto::v1::AppStatus;
 
@@ -78,7 +78,7 @@ pub(crate) struct Dev {
     #[arg(long = "allow-origin", value_name = "ORIGIN", value_parser = rekindle_web::parse_origin)]
     pub(crate) origins: Vec<String>,
     /// A counted resource for an app's roles, as for `agent start`. Without any, their requests are ignored
-    #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_statemachine::apps::resources::parse)]
+    #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_model::revision::resources::parse)]
     pub(crate) resources: Vec<(String, u32)>,
 }
 
@@ -143,7 +143,7 @@ pub(crate) struct AppLimit {
 
 /// `session start --app`
 #[derive(Args, Clone, Debug)]
-pub(crate) struct AppStart {
+pub(crate) struct StartOptions {
     /// Start a session of this deployed app, or of its workflow APP.WORKFLOW, instead of a deployment file
     #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "env", "within"])]
     pub(crate) app: Option<String>,
@@ -272,7 +272,7 @@ fn id_or_selection(id: Arg) -> Arg {
 
 /// The `session` commands that exist only for apps.
 #[derive(Subcommand, Clone, Debug)]
-pub(crate) enum AppSession {
+pub(crate) enum SessionOperation {
     /// Wait until an app session finishes or pauses, and print its result
     Result {
         /// Id of the session

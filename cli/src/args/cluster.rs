@@ -128,9 +128,6 @@ pub(crate) struct Rebuild {
     /// Rebuild even though changes stored only on the lost nodes are discarded
     #[arg(long)]
     pub(crate) accept_data_loss: bool,
-    /// Has no effect: every session and schedule is paused
-    #[arg(long, hide = true)]
-    paused: bool,
 }
 
 /// `cluster snapshot`
@@ -173,9 +170,6 @@ pub(crate) enum SnapshotCommand {
         /// Name of the new cluster; by default the name of the old one
         #[arg(long)]
         cluster: Option<String>,
-        /// Has no effect: every session and schedule is paused
-        #[arg(long, hide = true)]
-        paused: bool,
     },
 }
 

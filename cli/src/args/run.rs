@@ -46,7 +46,7 @@ pub(crate) struct Run {
     #[command(flatten)]
     pub(crate) limits: AgentLimits,
     /// A counted resource for an app's roles, as for `agent start`. Without any, their requests are ignored
-    #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_statemachine::apps::resources::parse)]
+    #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_model::revision::resources::parse)]
     pub(crate) resources: Vec<(String, u32)>,
     /// Id of the session; random by default
     #[arg(long)]

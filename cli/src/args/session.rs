@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::apps::{AppSession, AppStart, Bulk, SessionFilter, Why, id_or_filters};
+use super::apps::{Bulk, SessionFilter, SessionOperation, StartOptions, Why, id_or_filters};
 use super::{Sizes, variable};
 
 /// `session`
@@ -17,7 +17,7 @@ pub(crate) enum Session {
         #[arg(required_unless_present = "app")]
         file: Option<PathBuf>,
         #[command(flatten)]
-        app: Box<AppStart>,
+        app: Box<StartOptions>,
         /// Id of the session; random by default
         #[arg(long)]
         session: Option<String>,
@@ -208,7 +208,7 @@ pub(crate) enum Session {
         descendants: bool,
     },
     #[command(flatten)]
-    App(AppSession),
+    Operation(SessionOperation),
 }
 
 /// Which of many sessions are watched, and from when.

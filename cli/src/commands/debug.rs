@@ -11,15 +11,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use rekindle_console::apps::views;
+use rekindle_console::sessions::views;
 use rekindle_console::terminal::output::{Output, shown};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_files::AtomicFile;
 use rekindle_proto::v1::{self, AppStatus};
 use serde::Serialize;
 
-use super::apps::session;
-use super::{block_on, client, client_of, cluster};
+use super::{block_on, client, client_of, cluster, session};
 use crate::args::apps::SessionFilter;
 use crate::args::{Bundle, Cluster, DebugCommand, Global, Session, SessionLogs};
 

@@ -210,8 +210,8 @@ impl App {
         self
     }
 
-    /// Names a function that is passed to [`Context::step_with`](crate::Context::step_with) or [`Step::lookup`](crate::Step::lookup), so
-    /// that a rollback can finish or look up an interrupted step, and then compensate it.
+    /// Names a function that is passed to [`Step::lookup`](crate::Step::lookup), so that a rollback can look up an interrupted step, and
+    /// then compensate it.
     pub fn step<I, T, F, Fut>(mut self, name: &str, function: F) -> Self
     where
         I: Decode,
@@ -344,13 +344,6 @@ impl App {
     /// Whether a child that a role starts gets its parent's priority, unless the call names one. Default: no.
     pub fn inherit_priority(self, inherits: bool) -> Self {
         App { inherit_priority: Some(inherits), ..self }
-    }
-
-    /// Has no effect with 3, and can be removed. An app with another edition is invalid.
-    #[doc(hidden)]
-    pub fn edition(mut self, edition: u32) -> Self {
-        self.mistake = self.mistake.or(edition::refusal(edition));
-        self
     }
 
     /// After a rollback, how long a new effect waits for other tasks and roles to repeat the kept ones. Default: 5 s.

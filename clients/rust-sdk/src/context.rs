@@ -190,7 +190,7 @@ impl Context {
         self.next_message(None).await
     }
 
-    /// Like [`run`](Self::run), for a closure. Prefer a declared step, unless the name is computed or the step [streams](Self::stream).
+    /// Like [`run`](Self::run), for a closure. Prefer a declared step, unless the step [streams](Self::stream).
     ///
     /// `name` may be used repeatedly. `function` is called once per attempt. Only the text of an error is recorded,
     /// unless [`Step::catch`] names its type.
@@ -217,31 +217,6 @@ impl Context {
         Fut: Future<Output = Result<T>> + Send + 'static,
     {
         Step::new(&self.instance, name, Location::caller(), function)
-    }
-
-    /// Like [`run`](Self::run), for an undeclared `async fn` and its input. A rollback compares such calls without [`Step::arguments`]. If
-    /// [`App::step`](crate::App::step) declares the function, it can also finish and compensate one that was interrupted.
-    ///
-    /// ```
-    /// # use rekindle_sdk::{Context, Result};
-    /// # async fn reserve(item: String) -> Result<u64> { Ok(1) }
-    /// # async fn release(reservation: u64) -> Result { Ok(()) }
-    /// # async fn role(ctx: Context, item: String) -> Result {
-    /// let reservation = ctx.step_with("reserve", reserve, item).idempotent().compensate(release).await?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    /// Those of [`step`](Self::step), and [`ErrorKind::Payload`] if the input cannot be encoded.
-    #[track_caller]
-    pub fn step_with<I, T, F, Fut>(&self, name: &str, function: F, input: I) -> Step<T>
-    where
-        I: serde::Serialize + Clone + Send + Sync + 'static,
-        T: Encode + Decode + 'static,
-        F: Fn(I) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Result<T>> + Send + 'static,
-    {
-        Step::with_input(&self.instance, name, Location::caller(), function, input)
     }
 
     /// Waits. The cluster holds the timer, so it survives crashes.

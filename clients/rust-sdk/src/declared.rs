@@ -96,6 +96,7 @@ impl<I, O> fmt::Debug for StepDef<I, O> {
 
 impl App {
     /// Adds a [declared step](StepDef). One with a compensation needs this, so that another process can finish and undo it.
+    /// That also holds if a call adds the compensation.
     pub fn add_step<I, O>(self, step: StepDef<I, O>) -> Self {
         (step.register)(self)
     }
@@ -116,7 +117,16 @@ impl Context {
     /// If the app lacks [`App::state`] or [`App::add_step`] for it.
     #[track_caller]
     pub fn run<I, O>(&self, step: StepDef<I, O>, input: I) -> Step<O> {
-        let prepared = (step.prepare)(Call { context: self, name: step.name, location: Location::caller(), input });
+        self.run_as(step.name, step, input)
+    }
+
+    /// Like [`run`](Self::run), under a computed name, which the journal, the timeline and a test's mocks use.
+    ///
+    /// # Panics
+    /// As `run` does.
+    #[track_caller]
+    pub fn run_as<I, O>(&self, name: &str, step: StepDef<I, O>, input: I) -> Step<O> {
+        let prepared = (step.prepare)(Call { context: self, name, location: Location::caller(), input });
         // A role that handled an error as the step's failure would take a branch that the corrected app does not repeat.
         if let Err(mistake) = step.check(&self.instance, &prepared) {
             panic!("{mistake}");
@@ -129,7 +139,7 @@ impl Context {
 #[derive(Debug)]
 pub struct Call<'a, I> {
     context: &'a Context,
-    name: &'static str,
+    name: &'a str,
     location: &'static Location<'static>,
     input: I,
 }

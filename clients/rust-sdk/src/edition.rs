@@ -48,13 +48,3 @@ pub(crate) fn pauses_on_change_by_default() -> bool {
 pub(crate) fn registered() -> BTreeMap<String, u32> {
     BTreeMap::from([(String::new(), *JOURNAL_EDITION)])
 }
-
-/// The message for an app that asks for other rules than the current ones.
-pub(crate) fn refusal(edition: u32) -> Option<String> {
-    (edition != 3).then(|| {
-        format!(
-            "it asks for edition {edition}, but editions have ended, and every app follows the rules of edition 3\n\
-             hint: read the section \"From 0.8.0\" of docs/guides/operating/upgrades.md, and then remove `.edition({edition})`"
-        )
-    })
-}

@@ -286,7 +286,7 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self
     }
 
-    /// Like [`unknown`](Self::unknown), for a function that takes the input of [`Context::step_with`](crate::Context::step_with). If
+    /// Like [`unknown`](Self::unknown), for a function that takes the input of a [declared step](crate::StepDef). If
     /// [`App::step`](crate::App::step) declares it, a rollback can call it too.
     pub fn lookup<I, F, Fut>(mut self, lookup: F) -> Self
     where
@@ -318,7 +318,7 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self
     }
 
-    /// Like [`compensate`](Self::compensate), for a function that also takes the input of [`Context::step_with`](crate::Context::step_with).
+    /// Like [`compensate`](Self::compensate), for a function that also takes the input of a [declared step](crate::StepDef).
     /// It gets the input with which the step ran, even if the role has since changed. Declare it with
     /// [`App::compensation_with`](crate::App::compensation_with).
     pub fn compensate_with<I, F, Fut>(mut self, undo: F) -> Self

@@ -5,6 +5,7 @@
 //! * [`heap`] has the allocator, and returns free memory to the kernel.
 //! * `KillSwitch` makes Linux kill a process group when this process dies.
 //! * [`load`] measures CPU overload, and [`priority`] protects the processes that hold leases from it.
+//! * [`lookup`] finds the program of a command.
 //! * [`Mapping`] reads memory that another process shares.
 //! * [`read_proc`] reads a text file of `/proc`.
 
@@ -15,6 +16,7 @@ mod kill_switch;
 #[cfg(target_os = "linux")]
 mod libstdcxx;
 pub mod load;
+pub mod lookup;
 mod mapping;
 pub mod priority;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use rekindle_node::{Disk as NodeDisk, Durability, FreeSpace, Op, Table, Visit, Volume};
-use rekindle_statemachine::apps::offloading::is_record_key;
+use rekindle_state::history::is_record_key;
 
 use super::machine::Time;
 use super::network::Net;

@@ -7,9 +7,9 @@ use std::num::NonZeroU32;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use rekindle_model::cluster::limits;
+use rekindle_model::ids::TokenName;
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::ids::TokenName;
-use rekindle_statemachine::limits;
 use tokio::time::Instant;
 
 const BURST: Duration = Duration::from_secs(1);

@@ -14,11 +14,12 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 use rekindle_proto::payload::Format;
-use rekindle_statemachine::{State, StateMachine};
+use rekindle_state::State;
+use rekindle_statemachine::StateMachine;
 use serde::{Deserialize, Serialize};
 
+use crate::history::pages;
 use crate::membership::participation::ClusterIdentity;
-use crate::raft::history::pages;
 use crate::storage::Op;
 
 const MAGIC: &[u8] = b"rekindle cluster snapshot\n";
@@ -245,7 +246,8 @@ pub(super) mod tests {
     }
 
     pub(in crate::backup) fn saved(state: &StateMachine, pages: u8, lookahead_bytes: usize) -> Vec<u8> {
-        let mut writer = FileWriter::new(header(), state.view(), (0..pages).map(page).map(Ok), lookahead_bytes);
+        let mut writer =
+            FileWriter::new(header(), state.state().clone(), (0..pages).map(page).map(Ok), lookahead_bytes);
         let parts = std::iter::from_fn(|| Some(writer.next_parts().expect("written")).filter(|it| !it.is_empty()));
         parts.flatten().flatten().collect()
     }
@@ -277,19 +279,20 @@ pub(super) mod tests {
     #[test]
     fn a_small_backup_has_the_format_of_earlier_releases() {
         let records = Format::wire("history records", 1).encode(&vec![(vec![2_u8, 0], vec![0_u8; 20])]);
-        let state = StateMachine::default();
-        let body = [HISTORY_MAGIC, &length(&records).expect("small"), &records, &[0; 4], &state.snapshot()].concat();
+        let machine = StateMachine::default();
+        let body =
+            [HISTORY_MAGIC, &length(&records).expect("small"), &records, &[0; 4], &machine.state().snapshot()].concat();
         let header = HEADER.encode(&Header { bytes: body.len() as u64, ..header() });
         let mut file = [MAGIC, &length(&header).expect("small"), &header, &body].concat();
         file.extend(blake3::hash(&file).as_bytes());
-        assert_eq!(saved(&state, 1, 1_000), file);
+        assert_eq!(saved(&machine, 1, 1_000), file);
     }
 
     #[test]
     fn a_large_history_is_read_only_as_it_is_sent() {
         let produced = Cell::new(0);
         let pages = std::iter::repeat_with(|| Ok(page(0))).inspect(|_| produced.set(produced.get() + 1));
-        let mut writer = FileWriter::new(header(), StateMachine::default().view(), pages, 40);
+        let mut writer = FileWriter::new(header(), StateMachine::default().state().clone(), pages, 40);
         for sent in 2..100 {
             assert!(!writer.next_parts().expect("written").is_empty());
             assert_eq!(produced.get(), sent);

@@ -44,7 +44,7 @@ impl Survivor {
         let identity = participation::stored(disk.as_ref()).map_err(unreadable)?;
         let from = contents(Header::new(cluster, identity, replayed.index), &replayed.state, 0);
         let voters = replayed.members.into_iter().filter(|(id, _)| replayed.voters.contains(id));
-        let agents = replayed.state.agents().map(|agent| agent.id.0.clone()).collect();
+        let agents = replayed.state.state().agents().map(|agent| agent.id.0.clone()).collect();
         Ok(Survivor {
             node: node.0,
             voters: voters.map(|(id, endpoint)| (id.0, endpoint)).collect(),

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::join;
+use rekindle_model::ids::EntryTime;
 use rekindle_net::backoff::Backoff;
-use rekindle_statemachine::command::Command;
-use rekindle_statemachine::ids::EntryTime;
+use rekindle_state::entry::EntryCommand;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -49,7 +49,7 @@ impl Leader {
     async fn learn_ttl(&self) {
         let mut applied = self.replica.applied();
         loop {
-            let known = self.replica.state().lease_ttl_ms();
+            let known = self.replica.machine().lease_ttl_ms();
             self.leases.learn(known);
             if known.is_some() || applied.changed().await.is_err() {
                 return;
@@ -103,8 +103,8 @@ impl Leader {
     /// A cluster's first leader stores the lease TTL. The oldest release did not, so a missing TTL alone does not prove
     /// that the cluster is new: if the log already had commands when this node started, that release wrote them.
     fn cluster_is_new(&self) -> bool {
-        let state = self.replica.state();
-        state.lease_ttl_ms().is_none() && (self.started_empty || state.time() == EntryTime(0))
+        let machine = self.replica.machine();
+        machine.lease_ttl_ms().is_none() && (self.started_empty || machine.state().time() == EntryTime(0))
     }
 
     async fn keep_leases(&self) {
@@ -127,7 +127,7 @@ impl Leader {
             } else if alone_since.get_or_insert_with(Instant::now).elapsed() > self.isolated_after * load.slowdown() {
                 self.hub.refuse_all();
             }
-            let expirable = self.replica.state().expirable(&silent.iter().map(|(agent, _)| agent).collect());
+            let expirable = self.replica.machine().expirable(&silent.iter().map(|(agent, _)| agent).collect());
             let ends = |holder: &&Holder| expirable.contains(&holder.0) || self.leases.is_revoked(holder);
             let mut ended: Vec<_> = silent.iter().filter(ends).cloned().collect();
             ended.sort();
@@ -144,10 +144,10 @@ impl Leader {
     async fn settle_ttl(&self) {
         let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         loop {
-            let known = self.replica.state().lease_ttl_ms();
+            let known = self.replica.machine().lease_ttl_ms();
             self.leases.learn(known);
             let ttl_ms = millis(self.leases.ttl());
-            if known.is_some() || self.consensus.propose(None, Command::SetLease { ttl_ms }).await.is_ok() {
+            if known.is_some() || self.consensus.propose(None, EntryCommand::SetLease { ttl_ms }).await.is_ok() {
                 return;
             }
             sleep(backoff.next_wait()).await;
@@ -160,7 +160,7 @@ impl Leader {
         let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         // Fails when the node stops.
         while behind.wait_for(|behind| *behind).await.is_ok() {
-            match self.consensus.propose(None, Command::CatchUp).await {
+            match self.consensus.propose(None, EntryCommand::CatchUp).await {
                 Ok(_) => backoff.reset(),
                 Err(_) => sleep(backoff.next_wait()).await,
             }
@@ -175,7 +175,7 @@ impl Leader {
             return;
         }
         tracing::info!(agents = ?ended, "leases expired");
-        let commands = ended.into_iter().map(|(agent, instance)| (None, Command::ExpireAgent { agent, instance }));
+        let commands = ended.into_iter().map(|(agent, instance)| (None, EntryCommand::ExpireAgent { agent, instance }));
         match self.consensus.submit(commands.collect()).await {
             // Failed commands are retried at the next check, by this leader or the next one.
             Ok(answers) => answers.for_each(|_| std::future::ready(())).await,

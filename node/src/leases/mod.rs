@@ -14,8 +14,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use rekindle_model::ids::{AgentId, AgentInstance};
 use rekindle_os::load::Load;
-use rekindle_statemachine::ids::{AgentId, AgentInstance};
 use tokio::time::Instant;
 
 use crate::runtime::clock::millis;

@@ -45,7 +45,7 @@ impl LeaseTimer {
 
 #[cfg(test)]
 mod tests {
-    use rekindle_statemachine::ids::{AgentId, AgentInstance};
+    use rekindle_model::ids::{AgentId, AgentInstance};
 
     use super::*;
 

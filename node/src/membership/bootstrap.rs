@@ -15,12 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use rekindle_model::ids::NodeId;
 use rekindle_net::backoff::Backoff;
 use rekindle_net::encryption::{self, NO_KEY};
 use rekindle_net::secret::Credential;
 use rekindle_proto::v1;
 use rekindle_proto::v1::identity_client::IdentityClient;
-use rekindle_statemachine::ids::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 

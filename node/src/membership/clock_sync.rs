@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use rekindle_model::ids::EntryTime;
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::command::Command;
-use rekindle_statemachine::ids::EntryTime;
+use rekindle_state::entry::EntryCommand;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::membership::peer_info::PeerInfoClient;
@@ -104,7 +104,7 @@ impl ClockSync {
             last_problem = problem;
             check.complete(stamp);
             // The scheduler sleeps for an elapsed time.
-            self.replica.apps().work.notify_one();
+            self.replica.notifications().work.notify_one();
             let next = Instant::now() + CHECK_INTERVAL;
             while check.is_valid(term) && Instant::now() < next {
                 if timeout(POLL_INTERVAL, check.requested()).await.is_ok() {
@@ -115,7 +115,7 @@ impl ClockSync {
     }
 
     fn is_needed(&self) -> bool {
-        self.replica.state().apps().apps().next().is_some()
+        self.replica.machine().state().apps().apps().next().is_some()
     }
 
     /// Returns the reason if the clock may still be wrong.
@@ -131,11 +131,11 @@ impl ClockSync {
         }
         let Some(bounds) = bounds else { return Ok(Some("no majority of the nodes reports its wall clock")) };
 
-        let offset = self.replica.state().apps().clock().offset_ms();
-        let floor = self.replica.state().app_time_floor();
+        let offset = self.replica.machine().state().apps().clock().offset_ms();
+        let floor = self.replica.machine().app_time_floor();
         let correction = bounds.correction(offset, difference_ms(floor, self.replica.entry_time()));
         if let Some(offset_ms) = correction.filter(|_| !Mutant::ClockNeverSet.is_injected()) {
-            self.consensus.propose(None, Command::SetClock { offset_ms }).await?;
+            self.consensus.propose(None, EntryCommand::SetClock { offset_ms }).await?;
             let by_ms = offset_ms.saturating_sub(offset.unwrap_or(0));
             if by_ms.unsigned_abs() > AGREEMENT_MS {
                 tracing::info!(by_ms, "the cluster's clock is set to real time");

@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rekindle_model::cluster::features::Level;
 use rekindle_net::backoff::Backoff;
-use rekindle_statemachine::features::Level;
 use tokio::time::sleep;
 
 use crate::config::NodeConfig;

@@ -16,11 +16,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
+use rekindle_model::cluster::features::Level;
+use rekindle_model::ids::{AgentId, AgentInstance};
 use rekindle_net::backoff::Backoff;
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::command::Command;
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{AgentId, AgentInstance};
+use rekindle_state::entry::EntryCommand;
 use tokio::time::{Instant, sleep};
 
 use crate::config::NodeConfig;
@@ -88,7 +88,7 @@ impl Levels {
 
     /// The cluster's level, according to the entries applied on this node.
     pub(crate) fn in_force(&self) -> Level {
-        self.replica.state().level()
+        self.replica.machine().state().level()
     }
 
     /// Descriptions of the obstacles to raising the level. Known only to the leader.
@@ -222,7 +222,7 @@ impl Levels {
     }
 
     async fn commit(&self, to: Level) -> Result<(), RequestError> {
-        self.consensus.propose(None, Command::RaiseLevel { to }).await?;
+        self.consensus.propose(None, EntryCommand::RaiseLevel { to }).await?;
         tracing::info!(level = %to, "the feature level is raised: releases that do not support it can no longer run");
         Ok(())
     }

@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use rekindle_model::cluster::features::Level;
+use rekindle_model::ids::NodeId;
 use rekindle_net::backoff::Backoff;
 use rekindle_net::encryption;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, ClientError, normalise};
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::NodeId;
 use tokio::time::sleep;
 
 use crate::config::NodeConfig;

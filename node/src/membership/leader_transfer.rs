@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use rekindle_model::ids::NodeId;
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::ids::NodeId;
 use tokio::time::{sleep, timeout};
 
 use crate::config::NodeConfig;

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use rekindle_model::cluster::features::Level;
+use rekindle_model::ids::NodeId;
 use rekindle_proto::status::RequestError;
 use rekindle_rpc::normalise;
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::NodeId;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
@@ -164,7 +164,7 @@ impl Members {
 
     /// Refuses a node that could not apply the log.
     fn check_level(&self, endpoint: &str, highest: Level) -> Result<(), RequestError> {
-        let in_force = self.replica.state().level();
+        let in_force = self.replica.machine().state().level();
         if highest >= in_force {
             return Ok(());
         }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use rekindle_model::cluster::features::Level;
+use rekindle_model::ids::NodeId;
 use rekindle_net::secret::Credential;
 use rekindle_proto::v1;
 use rekindle_proto::v1::identity_client::IdentityClient;
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::NodeId;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
+use rekindle_model::ids::NodeId;
 use rekindle_proto::payload::Format;
-use rekindle_statemachine::ids::NodeId;
 
 use crate::config::NodeConfig;
 use crate::error::StartError;

@@ -20,11 +20,12 @@ use futures::{Stream, StreamExt, future, stream};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{BasicNode, ReadPolicy};
+use rekindle_model::cluster::features::Level;
+use rekindle_model::command::{Action, Command};
+use rekindle_model::ids::{NodeId, RequestId, SessionId};
+use rekindle_model::reply::EntryReply;
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::apps::command::{Action, AppCommand};
-use rekindle_statemachine::command::{Command, Reply};
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{NodeId, RequestId, SessionId};
+use rekindle_state::entry::EntryCommand;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
@@ -34,8 +35,6 @@ use self::group_commit::GroupCommitter;
 use self::reads::Reads;
 use self::submission::Submission;
 use super::election_timer::LeaderActivity;
-use super::history::HistoryStore;
-use super::history::lookups::Hold;
 use super::log_command::LogCommand;
 use super::peers::unknown_peers::PeerReports;
 use super::peers::validation::MessageValidator;
@@ -43,6 +42,8 @@ use super::records::Records;
 use super::store::log_store::LogStore;
 use super::types::{Raft, Vote, endpoints};
 use crate::admission::fair_queue::FairQueue;
+use crate::history::HistoryStore;
+use crate::history::lookups::Hold;
 use crate::runtime::mutants::Mutant;
 pub(crate) use crate::state::leadership::{Leadership, Member, Progress};
 use crate::state::replica::Replica;
@@ -53,14 +54,14 @@ use crate::storage::free_space::Space;
 const COMMANDS_PER_WEIGHT: usize = 3;
 
 /// The session and the action of a command that controls one.
-pub(crate) fn control(command: &Command) -> Option<(&SessionId, Action)> {
-    let Command::App(command) = command else { return None };
-    let command = if let AppCommand::Operate(_, operation) = command { operation } else { command };
-    if let AppCommand::Control { id, action, .. } = command { Some((id, *action)) } else { None }
+pub(crate) fn control(command: &EntryCommand) -> Option<(&SessionId, Action)> {
+    let EntryCommand::Engine(command) = command else { return None };
+    let command = if let Command::Operate(_, operation) = command { operation } else { command };
+    if let Command::Control { id, action, .. } = command { Some((id, *action)) } else { None }
 }
 
 /// Whether a node accepts the command although its disk is nearly full.
-fn frees_space(command: &Command) -> bool {
+fn frees_space(command: &EntryCommand) -> bool {
     matches!(control(command), Some((_, Action::Terminate | Action::Delete)))
 }
 
@@ -283,7 +284,7 @@ impl Consensus {
 
     /// Waits until the leader has raised the feature level of a new or an old cluster to one at which this release runs sessions.
     pub(crate) async fn await_served_level(&self) -> Result<(), RequestError> {
-        let level = || self.replica.state().level();
+        let level = || self.replica.machine().state().level();
         if level() >= Level::LOWEST_SERVED {
             return Ok(());
         }
@@ -306,7 +307,7 @@ impl Consensus {
     /// Encodes commands once this node may propose them.
     async fn prepare(
         &self,
-        commands: Vec<(Option<RequestId>, Command)>,
+        commands: Vec<(Option<RequestId>, EntryCommand)>,
     ) -> Result<(Vec<LogCommand>, Option<Hold>, Batches), RequestError> {
         let is_low = matches!(*self.log.space().borrow(), Space::Low { .. });
         if !(is_low && commands.iter().all(|(_, command)| frees_space(command))) {
@@ -315,7 +316,7 @@ impl Consensus {
         if commands.iter().any(|(_, command)| command.needs().is_some()) {
             self.await_served_level().await?;
         }
-        if commands.iter().any(|(_, command)| matches!(command, Command::App(_))) {
+        if commands.iter().any(|(_, command)| matches!(command, EntryCommand::Engine(_))) {
             self.await_clock().await?;
             self.check_records(&commands).await?;
         }
@@ -325,7 +326,11 @@ impl Consensus {
     }
 
     /// Commits one command.
-    pub(crate) async fn propose(&self, request: Option<RequestId>, command: Command) -> Result<Reply, RequestError> {
+    pub(crate) async fn propose(
+        &self,
+        request: Option<RequestId>,
+        command: EntryCommand,
+    ) -> Result<EntryReply, RequestError> {
         let mut answers = self.submit(vec![(request, command)]).await?;
         answers.next().await.unwrap_or_else(|| Err(stopping()))
     }
@@ -333,8 +338,8 @@ impl Consensus {
     /// Submits commands as one batch. The replies arrive in the same order, each when its entry is applied.
     pub(crate) async fn submit(
         &self,
-        commands: Vec<(Option<RequestId>, Command)>,
-    ) -> Result<impl Stream<Item = Result<Reply, RequestError>> + Send + Unpin + use<>, RequestError> {
+        commands: Vec<(Option<RequestId>, EntryCommand)>,
+    ) -> Result<impl Stream<Item = Result<EntryReply, RequestError>> + Send + Unpin + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
         let (entries, hold, batches) = self.prepare(commands).await?;
         let answers = Submission::begin(self.raft.clone(), entries).await?.answers();
@@ -349,12 +354,12 @@ impl Consensus {
     /// Like `submit`, but shares a [group commit](group_commit) with concurrent requests; the replies arrive together.
     pub(crate) async fn commit_grouped(
         &self,
-        commands: Vec<(Option<RequestId>, Command)>,
-    ) -> Result<Vec<Reply>, RequestError> {
+        commands: Vec<(Option<RequestId>, EntryCommand)>,
+    ) -> Result<Vec<EntryReply>, RequestError> {
         let start = std::time::Instant::now();
         let (entries, _hold, batches) = self.prepare(commands).await?;
         let answers = batches.split_all(self.groups.submit(entries).await?.await);
-        let reply = |answer: Result<Reply, RequestError>| {
+        let reply = |answer: Result<EntryReply, RequestError>| {
             self.replica.metrics().committed(start);
             answer
         };
@@ -367,8 +372,8 @@ impl Consensus {
         &self,
         caller: &Arc<str>,
         queue_timeout: Duration,
-        commands: Vec<(Option<RequestId>, Command)>,
-    ) -> Result<impl Future<Output = Vec<Result<Reply, RequestError>>> + Send + use<>, RequestError> {
+        commands: Vec<(Option<RequestId>, EntryCommand)>,
+    ) -> Result<impl Future<Output = Vec<Result<EntryReply, RequestError>>> + Send + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
         let weight = commands.len().div_ceil(COMMANDS_PER_WEIGHT);
         let (entries, hold, batches) = self.prepare(commands).await?;

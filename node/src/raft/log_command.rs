@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use rekindle_statemachine::command::Entry;
+use rekindle_state::entry::Entry;
 
 /// An entry in the state machine's encoding. It is shared, not copied, between log, network and apply.
 #[derive(Clone)]

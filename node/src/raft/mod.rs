@@ -1,7 +1,7 @@
 //! Consensus: the only module that uses the Raft library, openraft.
 //!
 //! * [`consensus`]: starts Raft; the handle that the rest of the node uses to propose, read and watch leadership.
-//! * [`store`]: the log, the state and its snapshots; [`history`]: the records of finished sessions.
+//! * [`store`]: the log, the state and its snapshots.
 //! * [`network`], [`service`]: the gRPC client and server for openraft; [`peers`]: what both know about other nodes.
 //! * [`heartbeat`], [`election_timer`]: when the leader sends heartbeats, and when followers campaign.
 //! * [`types`], [`log_command`], [`runtime`]: openraft's parameters; [`encoding`]: the bytes of its values.
@@ -12,7 +12,6 @@ mod disk_watchdog;
 mod election_timer;
 mod encoding;
 mod heartbeat;
-pub(crate) mod history;
 mod lag;
 mod log_command;
 mod network;
@@ -39,8 +38,6 @@ const SNAPSHOT_HEADER: Format = Format::wire("snapshot's header", 2);
 pub const LIBRARY_LOG: &str = "openraft=error";
 /// Metadata key of every call between nodes: the node that the call is for.
 const TARGET_NODE_HEADER: &str = "rekindle-node";
-/// The maximum size of a message between nodes: an append with its entries, or a snapshot chunk.
-const MESSAGE_LIMIT: usize = 32 << 20;
 
 /// The maximum size of an encoded entry, well above the state machine's limit for a command.
 const ENTRY_LIMIT: usize = 8 << 20;

@@ -41,15 +41,16 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use self::pacing::Pace;
 use super::encoding::messages::Candidacy;
 use super::encoding::{Encoded, decode, encode};
-use super::history::HistoryStore;
 use super::peers::directory::{Directory, Purpose};
 use super::peers::reachability::{Call, PeerReachability, Reachability, backoff};
 use super::peers::unknown_peers::PeerReports;
 use super::peers::validation::Answer;
 use super::store::log_store::LogStore;
 use super::types::{TypeConfig, Vote};
-use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER, target_name};
+use super::{MESSAGE, TARGET_NODE_HEADER, target_name};
 use crate::config::Timings;
+use crate::history::HistoryStore;
+use crate::net::MESSAGE_LIMIT;
 
 type Error = RPCError<TypeConfig>;
 

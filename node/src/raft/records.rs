@@ -8,16 +8,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use rekindle_model::session::offloaded::{RecordId, SessionRecord};
 use rekindle_proto::payload::Format;
 use rekindle_proto::v1::RaftMessage;
-use rekindle_statemachine::apps::offloading::{RecordId, SessionRecord};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::network::Network;
-use super::store::log_store::corrupt;
 use crate::runtime::threads::run_blocking_if_large;
 use crate::state::replica::Replica;
+use crate::storage::corrupt;
 
 pub(super) const RECORD_REQUEST: Format = Format::wire("request for a record", 1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);

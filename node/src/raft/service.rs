@@ -22,14 +22,15 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use super::append_window::AppendWindow;
 use super::election_timer::LeaderActivity;
 use super::encoding::{Encoded, decode, encode};
-use super::history::HistoryStore;
 use super::peers::reachability::Reachability;
 use super::peers::validation::MessageValidator;
 use super::records::RECORD_REQUEST;
 use super::store::snapshot_receiver::{Header, SnapshotReceiver};
 use super::store::snapshots::Data;
 use super::types::{Raft, Snapshot, TypeConfig};
-use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER};
+use super::{MESSAGE, TARGET_NODE_HEADER};
+use crate::history::HistoryStore;
+use crate::net::MESSAGE_LIMIT;
 use crate::runtime::threads::offload;
 use crate::storage::free_space::Space;
 

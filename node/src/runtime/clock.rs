@@ -10,7 +10,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use rekindle_statemachine::ids::EntryTime;
+use rekindle_model::ids::EntryTime;
 
 /// A machine's wall clock and monotonic clock.
 pub trait Clock: Send + Sync + 'static {

@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
 
-use super::authorization::Caller;
-use super::cluster::ClusterService;
+use crate::access::authorization::Caller;
+use crate::leader::handle::ClusterHandle;
 use crate::state::journal::{Compacted, IndexedEvent, Journal};
 
 /// After this long without events, the watcher is sent the current log index, so that it can resume at a node that has
@@ -27,7 +27,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const FOLLOWER_LAG: Duration = Duration::from_millis(250);
 
 struct Watch {
-    service: ClusterService,
+    cluster: ClusterHandle,
     caller: Caller,
     journal: watch::Receiver<Journal>,
     prefix: String,
@@ -37,7 +37,7 @@ struct Watch {
 }
 
 pub(super) async fn watch(
-    service: &ClusterService,
+    cluster: &ClusterHandle,
     caller: Caller,
     v1::WatchSessionsRequest { prefix, after, apps: has_apps }: v1::WatchSessionsRequest,
 ) -> Result<impl Stream<Item = Result<v1::Changes, Status>> + Send + use<>, RequestError> {
@@ -46,14 +46,14 @@ pub(super) async fn watch(
         // Fail rather than open a stream that could never deliver an event.
         caller.check_session_access(&prefix)?;
     }
-    let applied = || *service.replica.applied().borrow();
+    let applied = || *cluster.replica.applied().borrow();
     if let Some(after) = after {
         // On a timeout, fall back to the leader.
-        drop(timeout(FOLLOWER_LAG, service.replica.applied().wait_for(|applied| *applied >= after)).await);
+        drop(timeout(FOLLOWER_LAG, cluster.replica.applied().wait_for(|applied| *applied >= after)).await);
     }
     // Only the leader knows the current revision.
     if after.is_none_or(|after| after > applied()) {
-        service.consensus.read_barrier().await?;
+        cluster.consensus.read_barrier().await?;
     }
     let now = applied();
     let revision = after.unwrap_or(now);
@@ -61,8 +61,8 @@ pub(super) async fn watch(
         let message = format!("there is no revision {revision}: this cluster is at {now}");
         return Err(RequestError::Unfit { reason: "FUTURE_REVISION", message });
     }
-    let journal = service.replica.journal();
-    let watch = Watch { service: service.clone(), caller, journal, prefix, has_apps, revision };
+    let journal = cluster.replica.journal();
+    let watch = Watch { cluster: cluster.clone(), caller, journal, prefix, has_apps, revision };
     let later = stream::unfold(Some(watch), async |watch| {
         let mut watch = watch?;
         let next = watch.next().await.map_err(Status::from);
@@ -74,9 +74,9 @@ pub(super) async fn watch(
 
 impl Watch {
     async fn next(&mut self) -> Result<v1::Changes, RequestError> {
-        let consensus = &self.service.consensus;
+        let consensus = &self.cluster.consensus;
         let (heard, committed) = (consensus.leader_message_count(), consensus.leader_commit_index());
-        let applied = || *self.service.replica.applied().borrow();
+        let applied = || *self.cluster.replica.applied().borrow();
         let (began_at, end) = (applied(), Instant::now() + KEEPALIVE_INTERVAL);
         loop {
             let reached = applied();
@@ -106,7 +106,7 @@ impl Watch {
 
     fn to_changes(&self, events: &[IndexedEvent]) -> Result<v1::Changes, RequestError> {
         let access = self.caller.access()?;
-        let apps = self.service.replica.state().apps().clone();
+        let apps = self.cluster.replica.machine().state().apps().clone();
         let is_wanted = |(_, event): &&IndexedEvent| {
             self.has_apps
                 && event.id.0.starts_with(&self.prefix)

@@ -16,10 +16,10 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 
+use super::tunnel;
+use crate::access::authorization::Admission;
 use crate::net::listener::{self, SplitIncoming};
 use crate::runtime::threads::Threads;
-use crate::services::authorization::Admission;
-use crate::services::tunnel;
 
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);

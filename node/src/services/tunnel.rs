@@ -6,16 +6,16 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rekindle_model::ids::AgentId;
 use rekindle_net::attachment::{ATTACH_TIMEOUT, Attach, Close, Code, encode};
 use rekindle_net::secret::CallCredential;
 use rekindle_net::server::incoming::ConnectionInfo;
 use rekindle_net::transport::{ByteStream, Transport};
-use rekindle_statemachine::ids::AgentId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tonic::transport::server::Connected;
 
-use super::authorization::Admission;
+use crate::access::authorization::Admission;
 
 /// Longer than any worker's lease, whose renewals keep both directions busy.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,7 +47,8 @@ async fn connect(
         connection.keep_slot();
     }
     let unavailable = |why: String| Close::new(Code::Unavailable, format!("cannot be relayed to its agent: {why}"));
-    let address = admission.replica.state().agent(&AgentId(attach.agent.clone())).map(|agent| agent.address.clone());
+    let address =
+        admission.replica.machine().state().agent(&AgentId(attach.agent.clone())).map(|agent| agent.address.clone());
     let address = address.ok_or_else(|| unavailable("no agent of that name has a lease".to_owned()))?;
     let opening = async {
         let mut agent = timeout(ATTACH_TIMEOUT, transport.open(&address)).await??;

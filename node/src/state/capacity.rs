@@ -4,9 +4,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use rekindle_model::limits::LIVE_BYTES;
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::limits::LIVE_BYTES;
 
 use crate::runtime::lock;
 
@@ -97,9 +97,9 @@ impl Capacity {
 
     /// Claims the space for terminating a session of this size. Enough remains for its deletion, and for the snapshot and the compactions that
     /// then free its space.
-    pub(crate) fn claim_for_termination(&self, state: &StateMachine, session_bytes: u64) -> Result<(), RequestError> {
-        let has_finished = state.apps().history().count() > 0;
-        self.claim(session_bytes, stored_bytes(state), state.app_index().bytes(), has_finished)
+    pub(crate) fn claim_for_termination(&self, machine: &StateMachine, session_bytes: u64) -> Result<(), RequestError> {
+        let has_finished = machine.state().apps().history().count() > 0;
+        self.claim(session_bytes, stored_bytes(machine), machine.index().bytes(), has_finished)
     }
 
     fn claim(&self, session_bytes: u64, stored: u64, used: u64, has_finished: bool) -> Result<(), RequestError> {
@@ -127,8 +127,8 @@ impl Capacity {
     }
 
     /// The limit of [`stored_bytes`].
-    pub(crate) fn budget_bytes(&self, state: &StateMachine) -> u64 {
-        self.budget_bytes_if(state.apps().history().is_indexed_in_store())
+    pub(crate) fn budget_bytes(&self, machine: &StateMachine) -> u64 {
+        self.budget_bytes_if(machine.state().apps().history().is_indexed_in_store())
     }
 
     /// The default leaves half of the disk to the log, snapshots and compaction.
@@ -149,12 +149,12 @@ impl Capacity {
         self.unfinished_limit_bytes() / WAKE_DIVISOR
     }
 
-    pub(crate) fn shortage(&self, state: &StateMachine) -> Option<Shortage> {
-        self.shortage_at(stored_bytes(state), self.budget_bytes(state), state.app_index().bytes())
+    pub(crate) fn shortage(&self, machine: &StateMachine) -> Option<Shortage> {
+        self.shortage_at(stored_bytes(machine), self.budget_bytes(machine), machine.index().bytes())
     }
 
-    pub(crate) fn lacks_disk(&self, state: &StateMachine) -> bool {
-        self.free_bytes.load(Ordering::Relaxed) < self.needed_bytes(stored_bytes(state), state.app_index().bytes())
+    pub(crate) fn lacks_disk(&self, machine: &StateMachine) -> bool {
+        self.free_bytes.load(Ordering::Relaxed) < self.needed_bytes(stored_bytes(machine), machine.index().bytes())
     }
 
     /// The free space that new sessions need.
@@ -183,8 +183,8 @@ pub(crate) fn snapshot_space(memory_bytes: u64) -> u64 {
 }
 
 /// The size of the finished sessions' records, and the estimated size of the unfinished sessions, before compression.
-pub(crate) fn stored_bytes(state: &StateMachine) -> u64 {
-    state.apps().history().bytes().saturating_add(state.app_index().whole_bytes())
+pub(crate) fn stored_bytes(machine: &StateMachine) -> u64 {
+    machine.state().apps().history().bytes().saturating_add(machine.index().whole_bytes())
 }
 
 #[cfg(test)]

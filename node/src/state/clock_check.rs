@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use rekindle_statemachine::ids::EntryTime;
+use rekindle_model::ids::EntryTime;
 use tokio::sync::{Notify, watch};
 
 use crate::runtime::clock::{Clock, difference_ms, millis};

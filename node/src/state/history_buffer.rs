@@ -5,8 +5,8 @@ use std::ops::Bound;
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
-use rekindle_statemachine::apps::offloading::is_record_key;
+use rekindle_model::effect::{Effect, HistoryWrite};
+use rekindle_state::history::is_record_key;
 
 use crate::runtime::lock;
 use crate::storage::Op;
@@ -80,9 +80,9 @@ impl HistoryBuffer {
     }
 
     /// Buffers the writes among an entry's effects, and drops the rest.
-    pub(crate) fn push_effects(&self, index: u64, effects: Vec<AppEffect>) {
+    pub(crate) fn push_effects(&self, index: u64, effects: Vec<Effect>) {
         for effect in effects {
-            if let AppEffect::History(write) = effect {
+            if let Effect::History(write) = effect {
                 self.push(index, write);
             }
         }

@@ -9,13 +9,12 @@ use std::sync::Mutex;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use rekindle_model::cluster::agents::Agent;
+use rekindle_model::cluster::leases::{Duty, LeaseEffect};
+use rekindle_model::ids::{AgentId, AgentInstance};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_proto::v1::node_message::Kind;
-use rekindle_statemachine::agents::Agent;
-use rekindle_statemachine::command::Duty;
-use rekindle_statemachine::effect::Effect;
-use rekindle_statemachine::ids::{AgentId, AgentInstance};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -61,23 +60,21 @@ impl Hub {
     }
 
     /// Delivers effects to the attached agents.
-    pub(crate) fn deliver(&self, effects: Vec<Effect>) {
+    pub(crate) fn deliver(&self, effects: Vec<LeaseEffect>) {
         if effects.is_empty() {
             return;
         }
         let mut attached = lock(&self.attached);
         for effect in effects {
             match effect {
-                // The rules that replay old logs direct the sessions of deployment files, which no agent runs.
-                Effect::Send { .. } => {}
-                Effect::Dismiss { agent, instance, superseded_by } => {
+                LeaseEffect::Dismiss { agent, instance, superseded_by } => {
                     let sender = attached.get(&agent).filter(|sender| sender.instance == instance);
                     if let Some(sender) = sender {
                         sender.dismiss(superseded_by.as_ref());
                         attached.remove(&agent);
                     }
                 }
-                Effect::Assign { agent, duty } => {
+                LeaseEffect::Assign { agent, duty } => {
                     if let Some(sender) = attached.get(&agent) {
                         sender.assign(duty);
                     }

@@ -8,8 +8,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rekindle_statemachine::apps::events::{AppEvent, Kind};
-use rekindle_statemachine::apps::model::Tombstone;
+use rekindle_model::command::Tombstone;
+use rekindle_model::effect::{Kind, SessionEvent};
 
 /// The most events that the journal keeps.
 const MAX_EVENTS: usize = 16_384;
@@ -17,7 +17,7 @@ const MAX_EVENTS: usize = 16_384;
 const BATCH_SIZE: usize = 64;
 
 /// An event with the index of its entry.
-pub(crate) type IndexedEvent = (u64, Arc<AppEvent>);
+pub(crate) type IndexedEvent = (u64, Arc<SessionEvent>);
 
 pub(crate) struct Journal {
     events: VecDeque<IndexedEvent>,
@@ -34,7 +34,7 @@ impl Journal {
         Journal { events: VecDeque::new(), complete_after: index }
     }
 
-    pub(crate) fn note(&mut self, index: u64, events: Vec<Arc<AppEvent>>) {
+    pub(crate) fn note(&mut self, index: u64, events: Vec<Arc<SessionEvent>>) {
         self.events.extend(events.into_iter().map(|event| (index, event)));
         let surplus = self.events.len().saturating_sub(MAX_EVENTS);
         if let Some((discarded, _)) = self.events.drain(..surplus).next_back() {
@@ -68,14 +68,14 @@ impl Journal {
 
 #[cfg(test)]
 mod tests {
-    use rekindle_statemachine::ids::{Generation, SessionId};
+    use rekindle_model::ids::{Generation, SessionId};
 
     use super::*;
 
     #[test]
     fn a_read_returns_whole_entries_or_reports_that_they_were_discarded() {
         let (id, generation) = (SessionId("s".to_owned()), Generation(1));
-        let event = Arc::new(AppEvent { id, generation, app: "shop".to_owned(), at_ms: 0, kind: Kind::Started });
+        let event = Arc::new(SessionEvent { id, generation, app: "shop".to_owned(), at_ms: 0, kind: Kind::Started });
         let mut journal = Journal::beginning_after(0);
         for index in 1..=MAX_EVENTS as u64 {
             journal.note(index, vec![Arc::clone(&event); 2]);

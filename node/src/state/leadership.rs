@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use rekindle_model::ids::NodeId;
 use rekindle_proto::status::LeaderHint;
-use rekindle_statemachine::ids::NodeId;
 
 /// The current leader, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,11 +3,13 @@
 //! Invariant: events that all nodes see, such as recoveries, are counted only by the current leader, so sums over all
 //! nodes are correct.
 
-use std::fmt;
-use std::io;
+pub(crate) mod apps;
+mod sessions;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use bytes::Bytes;
 use prometheus_client::encoding::text::encode;
@@ -16,15 +18,15 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
+use rekindle_model::effect::Effect;
+use rekindle_model::session::summary::Summary;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::command::AppEffect;
-use rekindle_statemachine::apps::summary::Summary;
 use tokio::sync::watch;
 
+use self::apps::AppMetrics;
+use self::sessions::SessionMetrics;
 use super::capacity::{Capacity, stored_bytes};
-use crate::state::app_metrics::AppMetrics;
-use crate::state::leadership::{Leadership, Progress};
-use crate::state::session_metrics::SessionMetrics;
+use super::leadership::{Leadership, Progress};
 use crate::storage::{Disk, Durability, FrozenTable, Op, Table, Visit};
 
 /// 50 µs to 3 s, each twice the one before.
@@ -106,22 +108,22 @@ pub(crate) struct AppFigures {
 }
 
 impl AppFigures {
-    pub(crate) fn of(state: &StateMachine, capacity: &Capacity) -> Self {
-        let (index, history) = (state.app_index(), state.apps().history());
+    pub(crate) fn of(machine: &StateMachine, capacity: &Capacity) -> Self {
+        let (index, history) = (machine.index(), machine.state().apps().history());
         let running: usize = index.hosts().map(|host| index.load(host)).sum();
         let queued = index.ready().map(|(_, ready)| ready.len()).sum::<usize>()
             + index.queues().map(|(_, queue)| queue.len()).sum::<usize>();
-        let waiting = (state.apps().unfinished() - running - queued) as u64 - index.paused();
+        let waiting = (machine.state().apps().unfinished() - running - queued) as u64 - index.paused();
         let by_status =
             [("running", running as u64), ("queued", queued as u64), ("paused", index.paused()), ("waiting", waiting)];
         AppFigures {
             by_status,
             unfinished_bytes: index.bytes(),
             unfinished_limit_bytes: capacity.unfinished_limit_bytes(),
-            offloaded_sessions: state.apps().offloaded() as u64,
+            offloaded_sessions: machine.state().apps().offloaded() as u64,
             history_sessions: history.count(),
-            history_bytes: stored_bytes(state),
-            history_budget_bytes: capacity.budget_bytes(state),
+            history_bytes: stored_bytes(machine),
+            history_budget_bytes: capacity.budget_bytes(machine),
         }
     }
 }
@@ -230,9 +232,9 @@ impl Metrics {
         &self.0.apps
     }
 
-    pub(super) fn measured(&self, effects: &[AppEffect]) {
+    pub(super) fn measured(&self, effects: &[Effect]) {
         for effect in effects.iter().filter(|_| self.0.leads.load(Ordering::Relaxed)) {
-            if let AppEffect::Measured { app, measurement } = effect {
+            if let Effect::Measured { app, measurement } = effect {
                 self.0.apps.count(app, measurement);
             }
         }

@@ -1,11 +1,6 @@
 //! What a node keeps in memory: its copy of the state machine, its leadership, connected agents, streams, unwritten history and metrics.
 
-pub(crate) mod app_hub;
-pub(crate) mod app_metrics;
-pub(crate) mod app_stores;
-mod app_streams;
-mod app_trials;
-pub(crate) mod app_workers;
+pub(crate) mod blob_streams;
 pub(crate) mod capacity;
 pub(crate) mod clock_check;
 pub(crate) mod history_buffer;
@@ -13,5 +8,8 @@ pub(crate) mod hub;
 pub(crate) mod journal;
 pub(crate) mod leadership;
 pub(crate) mod metrics;
+pub(crate) mod notifications;
+mod provisional_output;
 pub(crate) mod replica;
-mod session_metrics;
+mod trials;
+pub(crate) mod workers;

@@ -6,22 +6,25 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 use std::time::Instant;
 
-use rekindle_statemachine::apps::command::{AppCommand, AppEffect};
-use rekindle_statemachine::apps::model::AppClock;
-use rekindle_statemachine::apps::offloading::SessionRecord;
-use rekindle_statemachine::command::{Command, Entry, Reply};
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{EntryTime, NodeId};
-use rekindle_statemachine::{State, StateMachine};
+use rekindle_model::cluster::clock::SessionClock;
+use rekindle_model::cluster::features::Level;
+use rekindle_model::command::Command;
+use rekindle_model::effect::Effect;
+use rekindle_model::ids::{EntryTime, NodeId};
+use rekindle_model::reply::EntryReply;
+use rekindle_model::session::offloaded::SessionRecord;
+use rekindle_state::State;
+use rekindle_state::entry::{Entry, EntryCommand};
+use rekindle_statemachine::StateMachine;
 use tokio::sync::watch;
 
+use super::clock_check::ClockCheck;
+use super::hub::Hub;
+use super::journal::Journal;
+use super::metrics::Metrics;
+use super::notifications::Notifications;
 use crate::runtime::clock::{Clock, ClusterTime};
 use crate::runtime::threads::run_blocking;
-use crate::state::app_hub::AppHub;
-use crate::state::clock_check::ClockCheck;
-use crate::state::hub::Hub;
-use crate::state::journal::Journal;
-use crate::state::metrics::Metrics;
 
 /// The cluster's members, as of an applied entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,17 +44,17 @@ pub(crate) struct Replica {
     applied: watch::Sender<u64>,
     /// Receives an entry's events before `applied` advances to that entry.
     journal: watch::Sender<Journal>,
-    /// Whether sessions wait for [`CatchUp`](rekindle_statemachine::command::Command::CatchUp).
+    /// Whether sessions wait for [`CatchUp`](rekindle_state::entry::EntryCommand::CatchUp).
     behind: watch::Sender<bool>,
     /// The index of the last erasure.
     erased: watch::Sender<u64>,
     clock: Arc<dyn Clock>,
     time: ClusterTime,
     /// A copy of the state's, so that a reader of the state can ask for the time.
-    app_clock: Mutex<AppClock>,
+    session_clock: Mutex<SessionClock>,
     clock_check: ClockCheck,
     hub: Arc<Hub>,
-    apps: Arc<AppHub>,
+    notifications: Arc<Notifications>,
     metrics: Metrics,
     /// A feature level found in the log that this node does not support.
     unsupported_level: OnceLock<Level>,
@@ -67,12 +70,12 @@ impl Replica {
             journal: watch::Sender::new(Journal::beginning_after(0)),
             behind,
             erased: watch::Sender::new(0),
-            app_clock: Mutex::default(),
+            session_clock: Mutex::default(),
             clock_check: ClockCheck::new(Arc::clone(&clock)),
             clock,
             time: ClusterTime::default(),
             hub,
-            apps: Arc::default(),
+            notifications: Arc::default(),
             metrics: Metrics::new(),
             unsupported_level: OnceLock::new(),
         }
@@ -89,8 +92,8 @@ impl Replica {
         self.unsupported_level.get().copied()
     }
 
-    pub(crate) fn apps(&self) -> &Arc<AppHub> {
-        &self.apps
+    pub(crate) fn notifications(&self) -> &Arc<Notifications> {
+        &self.notifications
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {
@@ -105,7 +108,7 @@ impl Replica {
     /// The time of applications.
     pub(crate) fn now(&self) -> EntryTime {
         let time = self.entry_time();
-        self.app_clock.lock().unwrap_or_else(PoisonError::into_inner).at(time)
+        self.session_clock.lock().unwrap_or_else(PoisonError::into_inner).at(time)
     }
 
     pub(crate) fn clock(&self) -> &dyn Clock {
@@ -116,25 +119,25 @@ impl Replica {
         &self.clock_check
     }
 
-    fn follow_time(&self, state: &StateMachine) {
-        self.time.applied(state.time(), self.clock.as_ref());
-        *self.app_clock.lock().unwrap_or_else(PoisonError::into_inner) = state.apps().clock();
+    fn follow_time(&self, machine: &StateMachine) {
+        self.time.applied(machine.state().time(), self.clock.as_ref());
+        *self.session_clock.lock().unwrap_or_else(PoisonError::into_inner) = machine.state().apps().clock();
     }
 
-    /// Read-locks the current state.
-    pub(crate) fn state(&self) -> RwLockReadGuard<'_, StateMachine> {
+    /// Read-locks the state machine.
+    pub(crate) fn machine(&self) -> RwLockReadGuard<'_, StateMachine> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A view of the current state that can be read without holding the lock.
     pub(crate) fn view(&self) -> State {
-        self.state().view()
+        self.machine().state().clone()
     }
 
     /// Calls the closure with the state and the index of its last applied entry.
-    pub(crate) fn with_state<T>(&self, with_state: impl FnOnce(&StateMachine, u64) -> T) -> T {
-        let state = self.state();
-        with_state(&state, *self.applied.borrow())
+    pub(crate) fn with_machine<T>(&self, with_machine: impl FnOnce(&StateMachine, u64) -> T) -> T {
+        let machine = self.machine();
+        with_machine(&machine, *self.applied.borrow())
     }
 
     /// Index of the last applied entry; changes together with the state.
@@ -157,8 +160,8 @@ impl Replica {
         self.erased.subscribe()
     }
 
-    fn follow_erasure(&self, state: &StateMachine) {
-        self.erased.send_replace(state.apps().history().last_erasure());
+    fn follow_erasure(&self, machine: &StateMachine) {
+        self.erased.send_replace(machine.state().apps().history().last_erasure());
     }
 
     fn set_behind(&self, behind: bool) {
@@ -166,38 +169,38 @@ impl Replica {
     }
 
     /// Applies an entry and hands its effects to the agents that are attached here: on a follower, none.
-    pub(crate) fn apply(&self, index: u64, entry: &Entry, records: Vec<SessionRecord>) -> Reply {
-        let mut state = self.exclusive();
+    pub(crate) fn apply(&self, index: u64, entry: &Entry, records: Vec<SessionRecord>) -> EntryReply {
+        let mut machine = self.exclusive();
         let start = Instant::now();
-        let due = state.app_index().next_due();
-        let applied = state.apply_with(index, entry, records);
+        let due = machine.index().next_due();
+        let applied = machine.apply_with(index, entry, records);
         self.metrics.applied(start);
         // Still under the lock: an agent that attaches sees either the effect or the state after it.
-        self.hub.deliver(applied.effects);
-        let app_event =
-            |effect: &AppEffect| if let AppEffect::Event(it) = effect { Some(Arc::clone(it)) } else { None };
-        let app_events: Vec<_> = applied.app_effects.iter().filter_map(app_event).collect();
+        self.hub.deliver(applied.lease_effects);
+        let app_event = |effect: &Effect| if let Effect::Event(it) = effect { Some(Arc::clone(it)) } else { None };
+        let app_events: Vec<_> = applied.effects.iter().filter_map(app_event).collect();
         // Entries about agents concern sessions too.
-        let has_work = state.apps().unfinished() > 0 || state.apps().remnants().next().is_some();
-        if !applied.app_effects.is_empty() || has_work {
-            self.metrics.measured(&applied.app_effects);
-            if !is_progress(entry, &applied.app_effects) || !state.app_index().is_idle_until(due) {
-                self.apps.work.notify_one();
+        let has_work = machine.state().apps().unfinished() > 0 || machine.state().apps().remnants().next().is_some();
+        if !applied.effects.is_empty() || has_work {
+            self.metrics.measured(&applied.effects);
+            if !is_progress(entry, &applied.effects) || !machine.index().is_idle_until(due) {
+                self.notifications.work.notify_one();
             }
-            self.apps.deliver(index, state.apps(), applied.app_effects, |summary| self.metrics.app_finished(summary));
+            self.notifications
+                .deliver(index, machine.state().apps(), applied.effects, |summary| self.metrics.app_finished(summary));
         }
-        if matches!(entry.command, Command::App(AppCommand::Schedule(_))) {
-            self.apps.work.notify_one();
+        if matches!(entry.command, EntryCommand::Engine(Command::Schedule(_))) {
+            self.notifications.work.notify_one();
         }
         if !app_events.is_empty() {
             self.journal.send_modify(|journal| journal.note(index, app_events));
         }
-        if let Command::App(AppCommand::Erase(erasure)) = &entry.command {
+        if let EntryCommand::Engine(Command::Erase(erasure)) = &entry.command {
             self.journal.send_modify(|journal| journal.erase(&erasure.sessions));
-            self.follow_erasure(&state);
+            self.follow_erasure(&machine);
         }
-        self.follow_time(&state);
-        self.set_behind(state.is_behind());
+        self.follow_time(&machine);
+        self.set_behind(machine.is_behind());
         self.applied.send_replace(index);
         applied.reply
     }
@@ -210,15 +213,15 @@ impl Replica {
 
     /// Applies a membership entry.
     pub(crate) fn name_nodes(&self, index: u64, endpoints: BTreeMap<NodeId, String>) {
-        let mut state = self.exclusive();
-        state.note_nodes(endpoints.keys().copied());
-        self.keep_nodes(Nodes { at: index, endpoints, last: state.last_node() });
+        let mut machine = self.exclusive();
+        machine.note_nodes(endpoints.keys().copied());
+        self.keep_nodes(Nodes { at: index, endpoints, last: machine.last_node() });
         self.applied.send_replace(index);
     }
 
     /// The cluster's members; `None` before the first entry.
     pub(crate) fn nodes(&self) -> Option<Nodes> {
-        let _no_change_meanwhile = self.state();
+        let _no_change_meanwhile = self.machine();
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -227,12 +230,18 @@ impl Replica {
     }
 
     /// Replaces the state with a snapshot's. `named_at` is the index of its last membership entry.
-    pub(crate) fn install(&self, index: u64, state: StateMachine, named_at: u64, endpoints: BTreeMap<NodeId, String>) {
-        let before = self.state().apps().clone();
-        let obsolete = run_blocking(|| before.obsolete_in(state.apps()));
+    pub(crate) fn install(
+        &self,
+        index: u64,
+        machine: StateMachine,
+        named_at: u64,
+        endpoints: BTreeMap<NodeId, String>,
+    ) {
+        let before = self.machine().state().apps().clone();
+        let obsolete = run_blocking(|| before.obsolete_in(machine.state().apps()));
         let old = {
             let mut current = self.exclusive();
-            let old = std::mem::replace(&mut *current, state);
+            let old = std::mem::replace(&mut *current, machine);
             // Snapshots of earlier releases do not record the nodes.
             current.note_nodes(endpoints.keys().copied());
             self.keep_nodes(Nodes { at: named_at, endpoints, last: current.last_node() });
@@ -241,7 +250,7 @@ impl Replica {
             self.set_behind(current.is_behind());
             let journal = self.journal.send_replace(Journal::beginning_after(index));
             self.applied.send_replace(index);
-            self.apps.replaced(index, obsolete);
+            self.notifications.replaced(index, obsolete);
             (old, journal, before)
         };
         // Dropping the old state takes time proportional to its size.
@@ -262,7 +271,7 @@ impl Replica {
 }
 
 /// Whether the entry is a report after which its session continues where it runs.
-fn is_progress(entry: &Entry, effects: &[AppEffect]) -> bool {
-    matches!(entry.command, Command::App(AppCommand::Report(_)))
-        && effects.iter().all(|effect| matches!(effect, AppEffect::Changed(_) | AppEffect::Measured { .. }))
+fn is_progress(entry: &Entry, effects: &[Effect]) -> bool {
+    matches!(entry.command, EntryCommand::Engine(Command::Report(_)))
+        && effects.iter().all(|effect| matches!(effect, Effect::Changed(_) | Effect::Measured { .. }))
 }

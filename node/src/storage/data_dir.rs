@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rekindle_files::Links;
+use rekindle_model::ids::NodeId;
 use rekindle_net::encryption::{self, DataKey, KeyError};
-use rekindle_statemachine::ids::NodeId;
 
 use crate::error::StartError;
 use crate::storage::encrypted::EncryptedDisk;

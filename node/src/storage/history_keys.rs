@@ -1,7 +1,7 @@
 //! Maps the keys of the history store, which holds finished and offloaded sessions, to database keys, and builds the writes for them.
 
 use bytes::Bytes;
-use rekindle_statemachine::apps::offloading::is_record_key;
+use rekindle_state::history::is_record_key;
 
 use super::{Op, Table};
 

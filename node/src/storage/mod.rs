@@ -11,6 +11,7 @@
 pub(crate) mod corruption;
 pub(crate) mod data_dir;
 mod encrypted;
+pub(crate) mod entry_bytes;
 pub(crate) mod free_space;
 pub(crate) mod history_keys;
 pub(crate) mod records;
@@ -191,4 +192,9 @@ impl FrozenTable for BTreeMap<Vec<u8>, Vec<u8>> {
         let _ = pairs.try_for_each(|(key, value)| visit(key, value));
         Ok(())
     }
+}
+
+/// The error for stored bytes that cannot be decoded.
+pub(crate) fn corrupt(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
 }

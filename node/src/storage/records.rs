@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use rekindle_statemachine::apps::offloading::is_record_key;
+use rekindle_state::history::is_record_key;
 
 use super::corruption::is_damage;
 use super::history_keys::{PREFIX, RECORD_LIST, TABLE, on_disk};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use rekindle_statemachine::ids::NodeId;
+use rekindle_model::ids::NodeId;
 
 use super::free_space::Limits;
 use super::history_keys::{TABLE, listed_op, on_disk, op};

@@ -1,7 +1,6 @@
 //! The gRPC services.
 
 mod agents;
-mod app_streams;
 pub(crate) mod changes;
 pub(crate) mod cluster;
 mod garbage;
@@ -9,3 +8,4 @@ mod hops;
 mod lookup;
 pub(crate) mod permissions;
 mod reflection;
+mod streams;

@@ -1,16 +1,19 @@
 //! Converts the state machine's app sessions, with their statuses, events and payloads, to the messages of the `Applications` service.
 
+use rekindle_model::command::Action;
+use rekindle_model::effect::{Kind, SessionEvent};
+use rekindle_model::interactions::inbox::Wait;
+use rekindle_model::interactions::resolutions::open_steps;
+use rekindle_model::journal::{Question, Recovery, Verdict};
+use rekindle_model::revision::workflows::qualified;
+use rekindle_model::rollback::AffectedStep;
+use rekindle_model::session::activity::BranchSummary;
+use rekindle_model::session::lifecycle::Status;
+use rekindle_model::session::provenance::{PARENT_LABEL, Provenance, Starter, is_cluster_label, parent_id};
+use rekindle_model::session::steps::StepSummary;
+use rekindle_model::session::summary::{Details, RoleDetails, Summary};
+use rekindle_model::values::payload::Payload;
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::command::Action;
-use rekindle_statemachine::apps::events::{AppEvent, Kind};
-use rekindle_statemachine::apps::inbox::Wait;
-use rekindle_statemachine::apps::journal::{Question, Recovery, Verdict};
-use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::apps::provenance::{PARENT_LABEL, Provenance, Starter, is_cluster_label, parent_id};
-use rekindle_statemachine::apps::resolutions::open_steps;
-use rekindle_statemachine::apps::rollback::AffectedStep;
-use rekindle_statemachine::apps::summary::{BranchSummary, Details, RoleDetails, Status, StepSummary, Summary};
-use rekindle_statemachine::apps::workflows::qualified;
 
 use super::rollbacks;
 use crate::status::RequestError;
@@ -80,7 +83,7 @@ pub fn status(status: Status) -> v1::AppStatus {
     }
 }
 
-pub fn event(event: &AppEvent) -> v1::AppEvent {
+pub fn event(event: &SessionEvent) -> v1::AppEvent {
     let (app, generation, at_ms) = (event.app.clone(), event.generation.0, event.at_ms);
     let of = |kind: v1::AppEventKind| v1::AppEvent { kind: kind.into(), app, generation, at_ms, ..<_>::default() };
     match event.kind.clone() {

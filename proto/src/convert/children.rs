@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use rekindle_statemachine::apps::provenance::unnumbered;
+use rekindle_model::session::provenance::unnumbered;
 
 use crate::v1::{AppSession, AppTimeline, AppTimelineEntry, AppTimelineKind};
 

@@ -3,8 +3,8 @@
 //! Invariant: both conversions are exhaustive, so a new value does not compile until it has a number and a name. Decoding rejects an
 //! unknown number, and also 0, which means that the field is not set.
 
-use rekindle_statemachine::access::Permission;
-use rekindle_statemachine::command::Duty;
+use rekindle_model::cluster::access::Permission;
+use rekindle_model::cluster::leases::Duty;
 use thiserror::Error;
 
 use crate::v1;

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rekindle_model::revision::RevisionSpec;
+use rekindle_model::revision::recovery_table::{RecoveryTable, Rows};
 use rekindle_protocol::image::{Direction, RoleId, StateId};
 use rekindle_protocol::network::{Network, Participant, declared_name};
 use rekindle_protocol::recovery::table::Row;
-use rekindle_statemachine::apps::revision::RevisionSpec;
-use rekindle_statemachine::apps::revision::recovery_table::{RecoveryTable, Rows};
 
 use crate::v1;
 

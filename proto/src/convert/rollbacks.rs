@@ -1,7 +1,7 @@
 //! Converts the rollbacks and fork plans of app sessions, with their affected steps, to the messages of the `Applications` service.
 
+use rekindle_model::rollback::{AffectedStep, Arrow, Cut, Rollback};
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::rollback::{AffectedStep, Arrow, Cut, Rollback};
 
 use crate::v1;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use rekindle_model::interactions::ledger::split_id;
+use rekindle_model::journal::{Attempt, BACKOFF_KEY, DEADLINE_KEY, Verdict};
+use rekindle_model::session::lifecycle::Status;
+use rekindle_model::session::timeline::{Entry, Kind, Operation, Timeline};
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::journal::{Attempt, BACKOFF_KEY, DEADLINE_KEY, Verdict};
-use rekindle_statemachine::apps::rollback::ledger::split_id;
-use rekindle_statemachine::apps::summary::Status;
-use rekindle_statemachine::apps::timeline::{Entry, Kind, Operation, Timeline};
 
 use crate::v1::{self, AppOutcome as Outcome, AppTimelineEntry as Row, AppTimelineKind as RowKind};
 

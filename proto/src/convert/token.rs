@@ -1,37 +1,11 @@
-//! Converts the gRPC requests that create and revoke client tokens to state machine commands, and stored tokens to rows of a listing.
+//! Converts stored tokens to rows of a listing.
 
-use rekindle_statemachine::access::{Access, Permission, TokenDigest};
-use rekindle_statemachine::command::Command;
-use rekindle_statemachine::ids::TokenName;
-use rekindle_statemachine::tokens::Token;
+use rekindle_model::cluster::access::Access;
+use rekindle_model::cluster::tokens::Token;
+use rekindle_model::ids::TokenName;
 
 use super::closed::WireEnum;
-use crate::status::RequestError;
 use crate::v1;
-
-/// Registers a token.
-pub fn create_token(request: &v1::CreateTokenRequest) -> Result<Command, RequestError> {
-    let right = Permission::from_wire(request.right).map_err(|error| RequestError::invalid(error.to_string()))?;
-    let digest = request.digest.as_slice().try_into().map(TokenDigest);
-    let digest = digest.map_err(|_| RequestError::invalid("the digest of a token has 32 bytes"))?;
-    let worker = request.worker.as_ref().map(|scope| scope.roles.iter().cloned().collect());
-    let only_serves = request.worker.as_ref().is_some_and(|scope| scope.only_serves);
-    let access = Access {
-        permission: right,
-        sessions: request.sessions.clone(),
-        apps: request.apps.clone(),
-        worker,
-        only_serves,
-        hides_values: request.hides_values,
-        expires_at_ms: Some(request.expires_at_ms).filter(|ms| *ms > 0),
-    };
-    Ok(Command::CreateToken { token: TokenName(request.name.clone()), digest, access })
-}
-
-/// Revokes a token.
-pub fn revoke_token(request: &v1::RevokeTokenRequest) -> Command {
-    Command::RevokeToken { token: TokenName(request.name.clone()) }
-}
 
 /// The limits of a worker token; `None` for any other.
 pub fn worker_scope(access: &Access) -> Option<v1::WorkerScope> {

@@ -7,23 +7,26 @@
 
 use std::collections::BTreeSet;
 
-use crate::apps::model::{Action, AppCommand, Record, SessionHead};
-use crate::cluster::features::Feature;
-use crate::command::Command;
-use crate::ids::{Generation, RequestId};
-use crate::machine::StateMachine;
-use crate::reply::{Refusal, Rejection, Reply};
+use rekindle_model::cluster::features::Feature;
+use rekindle_model::command::{Action, Command};
+use rekindle_model::ids::{Generation, RequestId};
+use rekindle_model::reply::{EntryReply, Refusal, Rejection};
+use rekindle_model::report::Record;
+use rekindle_model::session::SessionHead;
+use rekindle_state::entry::EntryCommand;
+
+use crate::StateMachine;
 
 const MAX_MEMBERS: usize = 64;
 /// These two bound the entry, and the records that it loads and writes.
 const MAX_MEMBER_BYTES: usize = 16 << 10;
 const MAX_SESSION_BYTES: u64 = 64 << 10;
 
-type Member = (Option<RequestId>, AppCommand);
-type Proposal = (Option<RequestId>, Command);
+type Member = (Option<RequestId>, Command);
+type Proposal = (Option<RequestId>, EntryCommand);
 
 impl StateMachine {
-    /// Replaces each run of commands that can share an entry by a [`Command::Batch`]. The order stays the same.
+    /// Replaces each run of commands that can share an entry by a [`EntryCommand::Batch`]. The order stays the same.
     pub fn join(&self, commands: Vec<Proposal>) -> Vec<Proposal> {
         if !self.state.level.has(Feature::Batches) {
             return commands;
@@ -31,12 +34,13 @@ impl StateMachine {
         let mut joined = Vec::with_capacity(commands.len());
         let mut run = Run::default();
         for (request, command) in commands {
-            let session = if let Command::App(command) = &command { self.stopping_session(command) } else { None };
+            let session =
+                if let EntryCommand::Engine(command) = &command { self.stopping_session(command) } else { None };
             if session.is_none_or(|session| !run.admits(session)) {
                 joined.extend(std::mem::take(&mut run).into_proposal());
             }
             match (session, command) {
-                (Some(session), Command::App(command)) => {
+                (Some(session), EntryCommand::Engine(command)) => {
                     run.sessions.insert(session);
                     run.members.push((request, command));
                 }
@@ -48,16 +52,16 @@ impl StateMachine {
     }
 
     /// The command's session, if the command can be a member.
-    fn stopping_session(&self, command: &AppCommand) -> Option<Generation> {
+    fn stopping_session(&self, command: &Command) -> Option<Generation> {
         let apps = &self.state.apps;
         let stopping = |session: Generation| apps.session(session).filter(|it| it.lifecycle.stop.is_some());
         let session: &SessionHead = match command {
-            AppCommand::Operate(_, command) => return self.stopping_session(command),
-            AppCommand::Control { id, action: Action::Cancel, reason } if reason.len() <= MAX_MEMBER_BYTES => {
+            Command::Operate(_, command) => return self.stopping_session(command),
+            Command::Control { id, action: Action::Cancel, reason } if reason.len() <= MAX_MEMBER_BYTES => {
                 apps.find(id)?
             }
-            AppCommand::Wake { session, .. } => stopping(*session)?,
-            AppCommand::Report(report) => {
+            Command::Wake { session, .. } => stopping(*session)?,
+            Command::Report(report) => {
                 let is_small = || report.records.iter().map(Record::bytes).sum::<usize>() <= MAX_MEMBER_BYTES;
                 stopping(report.session).filter(|_| is_small())?
             }
@@ -67,11 +71,13 @@ impl StateMachine {
         (!starts_another && session.bytes <= MAX_SESSION_BYTES).then_some(session.generation)
     }
 
-    pub(super) fn apply_batch(&mut self, index: u64, members: &[Member]) -> Reply {
-        Reply::Batch(members.iter().map(|(request, command)| self.apply_member(index, *request, command)).collect())
+    pub(super) fn apply_batch(&mut self, index: u64, members: &[Member]) -> EntryReply {
+        EntryReply::Batch(
+            members.iter().map(|(request, command)| self.apply_member(index, *request, command)).collect(),
+        )
     }
 
-    fn apply_member(&mut self, index: u64, request: Option<RequestId>, command: &AppCommand) -> Reply {
+    fn apply_member(&mut self, index: u64, request: Option<RequestId>, command: &Command) -> EntryReply {
         let now = self.state.time;
         self.state.clients.expire(now);
         if let Some(reply) = request.and_then(|request| self.state.clients.answer(request, now)) {
@@ -80,7 +86,7 @@ impl StateMachine {
         let apps = &self.state.apps;
         let needs_lookup = command.named_session().is_some_and(|id| apps.find(id).is_none());
         if needs_lookup || apps.session(Generation(index)).is_some() || !self.state.level.has(command.needs()) {
-            return Reply::Rejected(Rejection::App(Refusal::StaleLookup));
+            return EntryReply::Rejected(Rejection::Refused(Refusal::StaleLookup));
         }
         match self.apply_to_apps(index, command) {
             Ok(reply) => {
@@ -89,7 +95,7 @@ impl StateMachine {
                 }
                 reply
             }
-            Err(rejection) => Reply::Rejected(rejection),
+            Err(rejection) => EntryReply::Rejected(rejection),
         }
     }
 }
@@ -108,8 +114,8 @@ impl Run {
 
     fn into_proposal(mut self) -> Option<Proposal> {
         if self.members.len() > 1 {
-            return Some((None, Command::Batch { members: self.members }));
+            return Some((None, EntryCommand::Batch { members: self.members }));
         }
-        self.members.pop().map(|(request, command)| (request, Command::App(command)))
+        self.members.pop().map(|(request, command)| (request, EntryCommand::Engine(command)))
     }
 }

@@ -6,14 +6,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::apps::model::provenance::PAUSED_BY_RESTORE_LABEL;
-use crate::apps::model::{Action, AppCommand, AppEffect, ScheduleAction, ScheduleControl, SessionHead};
-use crate::apps::rules::lifecycle::{postponement, schedule_states};
-use crate::apps::rules::operations;
-use crate::deployment::rules::pause;
-use crate::ids::{AgentId, NodeId, SessionSecret};
-use crate::machine::StateMachine;
-use crate::reply::Rejection;
+use rekindle_model::command::{Action, Command, ScheduleAction, ScheduleControl};
+use rekindle_model::effect::Effect;
+use rekindle_model::ids::{AgentId, NodeId};
+use rekindle_model::reply::Rejection;
+use rekindle_model::session::SessionHead;
+use rekindle_model::session::provenance::PAUSED_BY_RESTORE_LABEL;
+
+use crate::StateMachine;
+use crate::rules::lifecycle::{postponement, schedule_states};
+use crate::rules::operations;
 
 const PAUSE_REASON: &str = "restored from a backup: it may have got further since, and resuming repeats that work";
 
@@ -23,19 +25,16 @@ impl StateMachine {
     ///
     /// It applies no entry, so it works at every feature level: all of them can store these pauses.
     pub fn pause_everything(&mut self, by: NodeId, saved_at: &str) -> Result<Vec<(String, String)>, Rejection> {
-        let (meta, apps, mut schedules) = (self.meta(by), self.state.apps.clone(), Vec::new());
-        let deployments: Vec<_> = self.sessions().filter(|it| !it.has_ended()).map(|it| it.id.clone()).collect();
-        for id in &deployments {
-            self.on(meta, id, |ctx, session| pause::by_operator(ctx, session, PAUSE_REASON, &mut Vec::new()))?;
-        }
+        let (apps, mut schedules) = (self.state.apps.clone(), Vec::new());
+        self.replay(by, |replay, _| replay.pause_all(PAUSE_REASON))?;
         for (name, app) in apps.apps() {
             let mut names = BTreeSet::new();
             for (schedule, row) in app.schedules.rows_from("").filter(|(_, row)| !row.is_paused()) {
                 let control =
                     ScheduleControl { app: name.clone(), schedule: schedule.clone(), action: ScheduleAction::Pause };
-                self.apply_to_apps(0, &AppCommand::Schedule(Box::new(control)))?;
+                self.apply_to_apps(0, &Command::Schedule(Box::new(control)))?;
                 if row.client.is_some() {
-                    let table = schedule_states::table(&mut self.state.apps, name).map_err(Rejection::App)?;
+                    let table = schedule_states::table(&mut self.state.apps, name).map_err(Rejection::Refused)?;
                     table.change(schedule, |row| row.is_paused_by_restore = true);
                 }
                 names.insert(if row.client.is_some() { "" } else { schedule.as_str() });
@@ -49,10 +48,10 @@ impl StateMachine {
         self.state.apps.change_all(|session| !session.lifecycle.is_halted(), label);
         // A timeout overrides a pause, and would compensate a session that has completed since the backup.
         let when = (self.state.level, self.app_time());
-        postponement::suspend_timeouts(&mut self.state.apps, &mut self.app_index, when);
+        postponement::suspend_timeouts(&mut self.state.apps, &mut self.index, when);
         for session in apps.sessions() {
             let (id, reason) = (session.id.clone(), PAUSE_REASON.to_owned());
-            self.apply_to_apps(0, &AppCommand::Control { id, action: Action::Pause, reason })?;
+            self.apply_to_apps(0, &Command::Control { id, action: Action::Pause, reason })?;
         }
         Ok(schedules)
     }
@@ -60,34 +59,27 @@ impl StateMachine {
     /// Labels every unfinished session of an app with `saved_at`, the time of this state, and says so in its log and timeline.
     pub fn mark_restored(&mut self, saved_at: &str) {
         let when = (self.state.level, self.app_time());
-        operations::mark_restored(&mut self.state.apps, &mut self.app_index, when, saved_at);
+        operations::mark_restored(&mut self.state.apps, &mut self.index, when, saved_at);
     }
 
     /// Makes this the state of a new cluster, which node `by` bootstraps. `key` must be random and secret. Returns the effects on the
     /// history, to which a session that fails here may move an older one.
-    pub fn restore_into_new_cluster(&mut self, by: NodeId, key: &[u8; 32]) -> Vec<AppEffect> {
-        let meta = self.meta(by);
+    pub fn restore_into_new_cluster(&mut self, by: NodeId, key: &[u8; 32]) -> Vec<Effect> {
         // Declare all agents lost before updating any session, so that no role moves to an agent that is declared lost next.
-        let old: BTreeSet<AgentId> = self.state.agents.keys().chain(self.index.homes.keys()).cloned().collect();
+        let old: BTreeSet<AgentId> = self.state.agents.keys().chain(self.legacy.index.homes.keys()).cloned().collect();
         for agent in &old {
-            self.give_up(meta, agent);
+            self.give_up(agent);
         }
         while self.is_behind() {
-            // No agent is attached, so the effects are discarded.
-            if let Err(rejection) = self.catch_up(meta, &mut Vec::new()) {
+            if let Err(rejection) = self.catch_up(by) {
                 unreachable!("sessions of the state are known: {rejection}");
             }
         }
-        self.emitted.clear();
+        // No agent is attached, so the directives are discarded.
+        drop(self.legacy.take_replayed());
         // The new cluster has directories of its own, and has written to none of them yet.
         self.state.apps.history.stored.iter_mut().for_each(|index| index.used_stores.clear());
-        let sessions: Vec<_> = self.state.sessions.keys().cloned().collect();
-        for id in sessions {
-            let Some(session) = self.state.sessions.get_mut(&id) else { continue };
-            let session = session.to_mut();
-            let name = format!("{}/{}", session.id, session.generation);
-            session.secret = Some(SessionSecret::new(*blake3::keyed_hash(key, name.as_bytes()).as_bytes()));
-        }
-        std::mem::take(&mut self.app_effects)
+        self.state.deployments.renew_secrets(key);
+        std::mem::take(&mut self.effects)
     }
 }

@@ -1,22 +1,18 @@
 //! Applies the commands that register, expire, cordon or drain an agent or declare it lost, and updates the sessions that this affects.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
-use crate::cluster::access::TokenDigest;
-use crate::cluster::agents::{Agent, check_agent, check_name};
-use crate::cluster::features::Feature;
-use crate::cluster::leases::{AgentCredential, Duty};
-use crate::cluster::traits::AgentProfile;
-use crate::deployment::effect::Effect;
-use crate::deployment::rules::agent_loss::{self, AgentLoss};
-use crate::deployment::rules::context::EntryMeta;
-use crate::deployment::rules::{placement, relocation};
-use crate::deployment::session::Session;
-use crate::ids::{AgentId, AgentInstance, SessionId, StoreId};
-use crate::limits;
-use crate::machine::StateMachine;
-use crate::reply::reasons::{InvalidReason, Quantity};
-use crate::reply::{Rejection, Reply};
+use rekindle_model::cluster::access::TokenDigest;
+use rekindle_model::cluster::agents::{Agent, check_agent, check_name};
+use rekindle_model::cluster::leases::{AgentCredential, Duty, LeaseEffect};
+use rekindle_model::cluster::limits;
+use rekindle_model::cluster::traits::AgentProfile;
+use rekindle_model::ids::{AgentId, AgentInstance, NodeId, StoreId};
+use rekindle_model::reply::reasons::{InvalidReason, Quantity};
+use rekindle_model::reply::{EntryReply, Rejection};
+
+use crate::StateMachine;
+use crate::machine::legacy::SESSIONS_AT_ONCE;
 
 impl StateMachine {
     /// Checks whether an agent may get a lease, as of the last applied entry. A rejected registration need not be
@@ -29,7 +25,7 @@ impl StateMachine {
         traits: &AgentProfile,
     ) -> Result<(), Rejection> {
         check_agent(agent, address, traits)?;
-        if let Some(session) = self.stranded_on(agent, traits) {
+        if let Some(session) = self.legacy().stranded_on(agent, traits) {
             let (agent, to_discard, session) = (agent.to_string(), agent.to_string(), session.to_string());
             return Err(Rejection::Invalid(InvalidReason::ForeignSessionOnDisk { agent, session, to_discard }));
         }
@@ -43,133 +39,89 @@ impl StateMachine {
         }
     }
 
-    /// A session that needs this agent's disk but is outside its namespaces. Skips each namespace that the agent serves
-    /// after one session; ended sessions are visited individually.
-    fn stranded_on(&self, agent: &AgentId, traits: &AgentProfile) -> Option<&SessionId> {
-        let at_home = self.index.homes.get(agent).filter(|_| traits.is_reserved())?;
-        let mut rest = at_home.range::<SessionId, _>(..);
-        loop {
-            let id = rest.next()?;
-            if let Some(namespace) = id.namespace().filter(|namespace| traits.serves(Some(namespace))) {
-                // `.` directly follows `-` in ASCII, so this skips the whole namespace.
-                rest = at_home.range(SessionId(format!("{namespace}."))..);
-            } else if self.session(id).is_some_and(|session| !session.has_ended()) {
-                return Some(id);
-            }
-        }
-    }
-
-    /// Whether sessions are waiting for [`Command::CatchUp`](crate::command::Command::CatchUp).
+    /// Whether sessions are waiting for [`Command::CatchUp`](rekindle_state::entry::EntryCommand::CatchUp).
     pub fn is_behind(&self) -> bool {
-        !self.index.leaving.is_empty()
-            || self.index.next_to_place().is_some()
-            || self.held_by_cordons().next().is_some()
-    }
-
-    /// Sessions that wait for the disk of a cordoned or draining agent which is back. Only it can run their roles, or hand them over.
-    fn held_by_cordons(&self) -> impl Iterator<Item = &SessionId> {
-        let is_back = move |agent: &&AgentId| {
-            self.level().has(Feature::DurableMoves) && self.duty(agent) != Duty::Open && self.agent(agent).is_some()
-        };
-        self.index.awaited_disks().filter(is_back).flat_map(move |agent| {
-            let waits = move |session: &Session| {
-                session.numbered_roles().any(|(id, _)| session.awaited_agent(id) == Some(agent))
-            };
-            let at_home = self.index.homes.get(agent).into_iter().flatten();
-            at_home.filter(move |session| self.session(session).is_some_and(waits))
-        })
+        !self.leaving.is_empty() || self.legacy().can_place(&self.state.duties)
     }
 
     /// The silent agents whose leases should end: they host nothing, or a responsive agent can take over. The others may
     /// come back, and none of their work is lost in the meantime.
     pub fn expirable<'a>(&self, silent: &BTreeSet<&'a AgentId>) -> BTreeSet<&'a AgentId> {
-        let hosts = self.app_index.hosts().filter(|host| self.holds_lease(host));
+        let hosts = self.index.hosts().filter(|host| self.holds_lease(host));
         let hosts: BTreeSet<_> = hosts.map(|host| &host.agent).collect();
-        let is_available = |other: &&Agent| !silent.contains(&other.id) && self.duty(&other.id) == Duty::Open;
+        let is_available = |other: &&Agent| !silent.contains(&other.id) && self.state.duty(&other.id) == Duty::Open;
         let is_replaceable =
-            |agent: &Agent| self.agents().filter(is_available).any(|other| other.traits.overlaps(&agent.traits));
-        silent.iter().copied().filter(|id| !hosts.contains(id) || self.agent(id).is_some_and(is_replaceable)).collect()
+            |agent: &Agent| self.state.agents().filter(is_available).any(|other| other.traits.overlaps(&agent.traits));
+        silent
+            .iter()
+            .copied()
+            .filter(|id| !hosts.contains(id) || self.state.agent(id).is_some_and(is_replaceable))
+            .collect()
     }
 
     /// Starts a lease. Idempotent for the same instance. A new instance ends the previous one's lease, and gets its own
     /// in the same entry if little work remains.
-    pub(super) fn register_agent(
-        &mut self,
-        meta: EntryMeta,
-        agent: Agent,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Reply, Rejection> {
+    pub(super) fn register_agent(&mut self, proposer: NodeId, agent: Agent) -> Result<EntryReply, Rejection> {
         self.admits(&agent.id, agent.instance, &agent.address, &agent.traits)?;
         let id = agent.id.clone();
         match self.state.agents.get(&id) {
-            Some(known) if known.instance == agent.instance => return Ok(Reply::Done),
+            Some(known) if known.instance == agent.instance => return Ok(EntryReply::Done),
             // The previous lease is still being cleaned up, so the agent has to retry.
             Some(known) if !known.holds_lease() => {}
             Some(known) => {
-                let instance = known.instance;
-                let sessions = self.index.sessions_of(&id);
-                effects.push(Effect::Dismiss { agent: id.clone(), instance, superseded_by: Some(agent.clone()) });
-                if sessions.len() > limits::SESSIONS_AT_ONCE {
-                    self.end_lease(&id);
-                } else {
-                    let gone = AgentLoss::Process { before: known.store, now: agent.store };
+                let (instance, before) = (known.instance, known.store);
+                self.lease_effects.push(LeaseEffect::Dismiss {
+                    agent: id.clone(),
+                    instance,
+                    superseded_by: Some(agent.clone()),
+                });
+                self.end_lease(&id);
+                if self.legacy.can_update_at_once(&id) {
                     // The new instance may have a different disk, or none.
-                    self.index.lease_ended(&id);
-                    self.index.lease_started(&agent, self.state.duty(&id));
-                    self.state.agents.insert(id.clone(), agent);
-                    for session in sessions.keys() {
-                        self.lose_roles(meta, session, &id, gone, effects)?;
-                    }
+                    let now = agent.store;
+                    self.start_lease(agent);
+                    self.replace_legacy_roles(proposer, &id, (before, now))?;
                 }
             }
-            None => {
-                self.index.lease_started(&agent, self.state.duty(&id));
-                self.state.agents.insert(id, agent);
-            }
+            None => self.start_lease(agent),
         }
-        self.catch_up(meta, effects)
+        self.catch_up(proposer)
     }
 
     /// Ends a lease.
     pub(super) fn expire_agent(
         &mut self,
-        meta: EntryMeta,
+        proposer: NodeId,
         agent: &AgentId,
         instance: AgentInstance,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Reply, Rejection> {
-        if self.agent(agent).is_none_or(|known| known.instance != instance) {
+    ) -> Result<EntryReply, Rejection> {
+        if self.state.agent(agent).is_none_or(|known| known.instance != instance) {
             return Err(Rejection::UnknownAgent(agent.clone()));
         }
-        effects.push(Effect::Dismiss { agent: agent.clone(), instance, superseded_by: None });
+        self.lease_effects.push(LeaseEffect::Dismiss { agent: agent.clone(), instance, superseded_by: None });
         self.end_lease(agent);
-        self.catch_up(meta, effects)
+        self.catch_up(proposer)
     }
 
     /// Declares an agent and its disk lost, whether it holds a lease or not.
-    pub(super) fn declare_lost(
-        &mut self,
-        meta: EntryMeta,
-        id: &AgentId,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Reply, Rejection> {
-        if let Some(instance) = self.agent(id).map(|known| known.instance) {
-            effects.push(Effect::Dismiss { agent: id.clone(), instance, superseded_by: None });
-        } else if self.state.agents.get(id).is_none() && self.index.next_at_home(id).is_none() {
+    pub(super) fn declare_lost(&mut self, proposer: NodeId, id: &AgentId) -> Result<EntryReply, Rejection> {
+        if let Some(instance) = self.state.agent(id).map(|known| known.instance) {
+            self.lease_effects.push(LeaseEffect::Dismiss { agent: id.clone(), instance, superseded_by: None });
+        } else if self.state.agents.get(id).is_none() && self.legacy.index.next_at_home(id).is_none() {
             let reason = format!("no agent `{id}` is known: it holds no lease, and nothing waits for it");
             return Err(Rejection::invalid(reason));
         }
-        self.give_up(meta, id);
-        self.catch_up(meta, effects)
+        self.give_up(id);
+        self.catch_up(proposer)
     }
 
     /// Marks the agent and its disk as permanently lost. Its sessions are updated incrementally.
-    pub(super) fn give_up(&mut self, meta: EntryMeta, id: &AgentId) {
+    pub(super) fn give_up(&mut self, id: &AgentId) {
         if let Some(known) = self.state.agents.get_mut(id) {
             known.store = StoreId::LOST;
         } else {
             let (instance, address, store) = (AgentInstance::NONE, String::new(), StoreId::LOST);
-            let (registered, traits) = (meta.time, AgentProfile::default());
+            let (registered, traits) = (self.state.time, AgentProfile::default());
             let known = Agent { id: id.clone(), instance, address, registered, store, traits };
             self.state.agents.insert(id.clone(), known);
         }
@@ -177,13 +129,7 @@ impl StateMachine {
     }
 
     /// Sets whether an agent accepts new roles, and whether it keeps its current ones.
-    pub(super) fn cordon(
-        &mut self,
-        meta: EntryMeta,
-        id: &AgentId,
-        duty: Duty,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Reply, Rejection> {
+    pub(super) fn cordon(&mut self, proposer: NodeId, id: &AgentId, duty: Duty) -> Result<EntryReply, Rejection> {
         let before = self.state.duty(id);
         if duty == Duty::Open {
             self.state.duties.remove(id);
@@ -197,22 +143,22 @@ impl StateMachine {
         if let Some(agent) = self.state.agents.get(id).filter(|agent| agent.holds_lease()) {
             match (before, duty) {
                 (Duty::Open, Duty::Open) => {}
-                (Duty::Open, _) => self.index.withdraw(id),
-                (_, Duty::Open) => self.index.offer(agent),
+                (Duty::Open, _) => self.legacy.index.withdraw(id),
+                (_, Duty::Open) => self.legacy.index.offer(agent),
                 _ => {}
             }
-            effects.push(Effect::Assign { agent: id.clone(), duty });
+            self.lease_effects.push(LeaseEffect::Assign { agent: id.clone(), duty });
         }
-        self.catch_up(meta, effects)
+        self.catch_up(proposer)
     }
 
     /// Sets the lease TTL, unless it is already set.
-    pub(super) fn set_lease(&mut self, ttl_ms: u64) -> Result<Reply, Rejection> {
+    pub(super) fn set_lease(&mut self, ttl_ms: u64) -> Result<EntryReply, Rejection> {
         if ttl_ms == 0 {
             return Err(Rejection::Invalid(InvalidReason::ZeroLease));
         }
         self.state.lease_ttl_ms.get_or_insert(ttl_ms);
-        Ok(Reply::Done)
+        Ok(EntryReply::Done)
     }
 
     /// The lease TTL in milliseconds, once a leader has set it.
@@ -226,17 +172,17 @@ impl StateMachine {
         agent: &AgentId,
         instance: AgentInstance,
         token: TokenDigest,
-    ) -> Result<Reply, Rejection> {
-        if self.agent(agent).is_none_or(|known| known.instance != instance) {
+    ) -> Result<EntryReply, Rejection> {
+        if self.state.agent(agent).is_none_or(|known| known.instance != instance) {
             return Err(Rejection::UnknownAgent(agent.clone()));
         }
         self.state.credentials.insert(agent.clone(), AgentCredential { instance, token });
-        Ok(Reply::Done)
+        Ok(EntryReply::Done)
     }
 
     /// The token digest of the agent instance that holds the lease, if one is recorded.
     pub fn agent_token(&self, agent: &AgentId) -> Option<&TokenDigest> {
-        let holder = self.agent(agent)?;
+        let holder = self.state.agent(agent)?;
         self.state
             .credentials
             .get(agent)
@@ -244,58 +190,39 @@ impl StateMachine {
             .map(|credentials| &credentials.token)
     }
 
+    fn start_lease(&mut self, agent: Agent) {
+        self.leaving.remove(&agent.id);
+        if self.state.duty(&agent.id) == Duty::Open {
+            self.legacy.index.offer(&agent);
+        }
+        self.state.agents.insert(agent.id.clone(), agent);
+    }
+
     /// Removes the agent from placement. Its sessions are updated incrementally.
     fn end_lease(&mut self, agent: &AgentId) {
-        self.index.lease_ended(agent);
+        self.leaving.insert(agent.clone());
+        self.legacy.index.withdraw(agent);
         if let Some(known) = self.state.agents.get_mut(agent) {
             known.instance = AgentInstance::NONE;
         }
     }
 
-    /// Processes the sessions affected by agents that joined or left, up to the limit for one entry.
-    pub(super) fn catch_up(&mut self, meta: EntryMeta, effects: &mut Vec<Effect>) -> Result<Reply, Rejection> {
-        let mut room = limits::SESSIONS_AT_ONCE;
-        while let Some(gone) = self.index.leaving.first().cloned() {
-            let host = self.state.agents.get(&gone).is_some_and(|known| known.store == StoreId::LOST);
-            let with_order = self.index.sessions_of(&gone).keys().next().cloned();
-            let Some(session) = with_order.or_else(|| self.index.next_at_home(&gone).filter(|_| host).cloned()) else {
-                self.index.leaving.remove(&gone);
-                self.state.agents.remove(&gone);
-                self.state.credentials.remove(&gone);
-                continue;
-            };
-            if room == 0 {
-                return Ok(Reply::Done);
+    /// Removes the agents whose leases have ended, after updating their deployment sessions up to the limit for one entry.
+    pub(super) fn catch_up(&mut self, proposer: NodeId) -> Result<EntryReply, Rejection> {
+        let mut capacity = SESSIONS_AT_ONCE;
+        while let Some(gone) = self.leaving.first().cloned() {
+            let has_lost_disk = self.state.agents.get(&gone).is_some_and(|known| known.store == StoreId::LOST);
+            if !self
+                .replay(proposer, |replay, changes| replay.remove_agent(&gone, has_lost_disk, &mut capacity, changes))?
+            {
+                return Ok(EntryReply::Done);
             }
-            room -= 1;
-            self.lose_roles(meta, &session, &gone, if host { AgentLoss::Host } else { AgentLoss::Lease }, effects)?;
+            self.leaving.remove(&gone);
+            self.state.agents.remove(&gone);
+            self.state.credentials.remove(&gone);
         }
-        let mut held: VecDeque<SessionId> = self.held_by_cordons().take(room).cloned().collect();
-        while room > 0
-            && let Some(session) = held.pop_front().or_else(|| self.index.next_to_place().cloned())
-        {
-            room -= 1;
-            self.on(meta, &session, |ctx, session| {
-                agent_loss::reattach_disks(ctx, session, effects);
-                placement::place_waiting(ctx, session, effects);
-                relocation::move_to_preferred(ctx, session, effects);
-                Ok(Reply::Done)
-            })?;
-        }
-        Ok(Reply::Done)
-    }
-
-    fn lose_roles(
-        &mut self,
-        meta: EntryMeta,
-        session: &SessionId,
-        agent: &AgentId,
-        gone: AgentLoss,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Reply, Rejection> {
-        self.on(meta, session, |ctx, session| {
-            agent_loss::lose_agent(ctx, session, agent, gone, effects);
-            Ok(Reply::Done)
-        })
+        let duties = self.state.duties.clone();
+        self.replay(proposer, |replay, changes| replay.place_waiting(&duties, capacity, changes))?;
+        Ok(EntryReply::Done)
     }
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use datadriven::TestCase;
-use rekindle_protocol::image::Image;
-use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_statemachine::command::FailureCause;
-use rekindle_statemachine::ids::{AgentId, AgentInstance, Generation, Incarnation, RecoveryNumber, SessionId};
-use rekindle_statemachine::spec::{
+use rekindle_legacy::command::FailureCause;
+use rekindle_legacy::spec::{
     Backoff, LabelConstraint, Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy,
 };
+use rekindle_model::ids::{AgentId, AgentInstance, Generation, Incarnation, RecoveryNumber, SessionId};
+use rekindle_protocol::image::Image;
+use rekindle_protocol::recovery::policy::{Mode, Retention};
 
 /// Arguments of one directive.
 pub(crate) struct Arguments<'a>(pub(crate) &'a mut TestCase);

@@ -1,9 +1,9 @@
 //! Tests of the replicated state machine.
 
-mod apps;
 mod arguments;
 mod compatibility;
-mod deployment;
 mod fixture;
+mod legacy;
+mod rules;
 mod trace;
 mod twin;

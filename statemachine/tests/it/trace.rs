@@ -3,70 +3,69 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use rekindle_legacy::acknowledgements::{AckKind, AwaitedAck};
+use rekindle_legacy::command::Hold;
+use rekindle_legacy::directive::{DirectiveChange, Goal, Order, Place, Restore, RoleOrder};
+use rekindle_legacy::events::SessionEventKind;
+use rekindle_legacy::recovery::Record;
+use rekindle_legacy::session::{Phase, Session};
+use rekindle_model::cluster::leases::LeaseEffect;
+use rekindle_model::ids::{EntryTime, NodeId};
+use rekindle_model::reply::{EntryReply, Step};
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Image, RoleId};
-use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::agents::{AckKind, AwaitedAck};
-use rekindle_statemachine::command::{Hold, Reply, Step};
-use rekindle_statemachine::effect::{Effect, Goal, Order, Place, Restore, RoleOrder};
-use rekindle_statemachine::events::SessionEventKind;
-use rekindle_statemachine::ids::{EntryTime, NodeId};
-use rekindle_statemachine::recovery::Record;
-use rekindle_statemachine::session::{Phase, Session};
+use rekindle_statemachine::{Applied, StateMachine};
 
-pub(crate) fn reply(reply: &Reply) -> String {
+pub(crate) fn reply(reply: &EntryReply) -> String {
     match reply {
-        Reply::Done => "reply: done\n".to_owned(),
-        Reply::AlreadyRunning => "reply: already running\n".to_owned(),
-        Reply::App(reply) => format!("reply: {reply:?}\n"),
-        Reply::SpecUpdated => "reply: taken over\n".to_owned(),
-        Reply::Batch(replies) => replies.iter().map(self::reply).collect(),
-        Reply::Protocol(id) => format!("reply: protocol {}\n", id.0.split('@').next().unwrap_or_default()),
-        Reply::Rejected(rejection) => format!("refused: {rejection}\n"),
-        Reply::Step(Step::New) => "reply: do it\n".to_owned(),
-        Reply::Step(Step::Unknown) => "reply: it was begun, and what came of it is not known\n".to_owned(),
-        Reply::Step(Step::Done(result)) => format!("reply: it was done: {}\n", String::from_utf8_lossy(result)),
+        EntryReply::Done => "reply: done\n".to_owned(),
+        EntryReply::AlreadyRunning => "reply: already running\n".to_owned(),
+        EntryReply::Engine(reply) => format!("reply: {reply:?}\n"),
+        EntryReply::SpecUpdated => "reply: taken over\n".to_owned(),
+        EntryReply::Batch(replies) => replies.iter().map(self::reply).collect(),
+        EntryReply::Protocol(id) => format!("reply: protocol {}\n", id.0.split('@').next().unwrap_or_default()),
+        EntryReply::Rejected(rejection) => format!("refused: {rejection}\n"),
+        EntryReply::Step(Step::New) => "reply: do it\n".to_owned(),
+        EntryReply::Step(Step::Unknown) => "reply: it was begun, and what came of it is not known\n".to_owned(),
+        EntryReply::Step(Step::Done(result)) => format!("reply: it was done: {}\n", String::from_utf8_lossy(result)),
     }
 }
 
 /// Renders an entry's effects. `machine` is the state after the entry.
-pub(crate) fn effects(machine: &StateMachine, effects: &[Effect], image: Option<&Image>) -> String {
-    let mut text = String::new();
+pub(crate) fn effects(machine: &StateMachine, applied: &Applied, image: Option<&Image>) -> String {
+    let mut text: String = applied.lease_effects.iter().map(lease_effect).collect();
     let mut last: Option<Restore> = None;
-    for effect in effects {
-        match effect {
-            Effect::Send { agent, session } => {
-                let Some(sent) = &machine.order(agent, session).next() else { continue };
-                let _ = write!(text, "{agent} <- {}", order(sent, image));
-                if let (Goal::Restore(restore), Some(image)) = (&sent.goal, image) {
-                    let checkpoints = confirm_release(restore, image) + &checkpoints(restore, image);
-                    let bare = without_checkpoints(restore);
-                    if last.as_ref() == Some(&bare) {
-                        let _ = writeln!(text, ", the same{checkpoints}");
-                    } else {
-                        let _ = writeln!(text, "{checkpoints}");
-                        let roles = (0..).zip(sent.places.iter().zip(&restore.roles));
-                        roles.for_each(|(id, (place, role))| text += &role_order(RoleId(id), place, role, image));
-                    }
-                    last = Some(bare);
-                } else {
-                    text.push('\n');
-                }
+    for DirectiveChange { agent, session } in &applied.replayed.directives {
+        let Some(sent) = &machine.legacy().order(agent, session) else { continue };
+        let _ = write!(text, "{agent} <- {}", order(sent, image));
+        if let (Goal::Restore(restore), Some(image)) = (&sent.goal, image) {
+            let checkpoints = confirm_release(restore, image) + &checkpoints(restore, image);
+            let bare = without_checkpoints(restore);
+            if last.as_ref() == Some(&bare) {
+                let _ = writeln!(text, ", the same{checkpoints}");
+            } else {
+                let _ = writeln!(text, "{checkpoints}");
+                let roles = (0..).zip(sent.places.iter().zip(&restore.roles));
+                roles.for_each(|(id, (place, role))| text += &role_order(RoleId(id), place, role, image));
             }
-            Effect::Dismiss { agent, instance, superseded_by } => {
-                let _ = write!(text, "{agent} <- dismiss instance={instance}");
-                if let Some(newer) = superseded_by {
-                    let _ = write!(text, " for instance={} at {}", newer.instance, newer.address);
-                }
-                text.push('\n');
-            }
-            Effect::Assign { agent, duty } => {
-                let _ = writeln!(text, "{agent} <- be {duty:?}");
-            }
+            last = Some(bare);
+        } else {
+            text.push('\n');
         }
     }
     text
+}
+
+fn lease_effect(effect: &LeaseEffect) -> String {
+    match effect {
+        LeaseEffect::Dismiss { agent, instance, superseded_by } => {
+            let newer =
+                superseded_by.as_ref().map_or_default(|it| format!(" for instance={} at {}", it.instance, it.address));
+            format!("{agent} <- dismiss instance={instance}{newer}\n")
+        }
+        LeaseEffect::Assign { agent, duty } => format!("{agent} <- be {duty:?}\n"),
+    }
 }
 
 pub(crate) fn order(order: &Order, image: Option<&Image>) -> String {

@@ -5,13 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rekindle_statemachine::apps::command::{AppCommand, AppEffect, HistoryWrite};
-use rekindle_statemachine::apps::offloading::{RecordId, SessionRecord, is_record_key};
-use rekindle_statemachine::apps::summary::Summary;
-use rekindle_statemachine::apps::{Apps, Retrying};
-use rekindle_statemachine::command::{Command, Entry};
-use rekindle_statemachine::features::Feature;
-use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_model::cluster::features::Feature;
+use rekindle_model::command::Command;
+use rekindle_model::effect::{Effect, HistoryWrite};
+use rekindle_model::ids::{EntryTime, Generation};
+use rekindle_model::session::offloaded::{RecordId, SessionRecord};
+use rekindle_model::session::retries::Retrying;
+use rekindle_model::session::summary::Summary;
+use rekindle_state::entry::{Entry, EntryCommand};
+use rekindle_state::history::{is_record_key, record_key};
+use rekindle_state::tables::Apps;
 use rekindle_statemachine::{Applied, StateMachine};
 
 #[derive(Default)]
@@ -29,7 +32,7 @@ pub(crate) struct Twin {
 
 impl Twin {
     pub(crate) fn of(machine: &StateMachine) -> Self {
-        let snapshot = machine.snapshot();
+        let snapshot = machine.state().snapshot();
         let machine = StateMachine::restore(&snapshot).expect("its own snapshot");
         Twin { machine, snapshot: Some((snapshot, 0)), ..Twin::default() }
     }
@@ -38,22 +41,22 @@ impl Twin {
     pub(crate) fn follow(&mut self, (index, entry): (u64, &Entry), plain: &StateMachine, expected: &Applied) {
         let applied = self.commit(index, entry.clone());
         assert_eq!(applied, *expected, "offloading has changed the result of {entry:?}");
-        let is_changed = |effect: &AppEffect| if let AppEffect::Changed(it) = effect { Some(*it) } else { None };
-        for session in applied.app_effects.iter().filter_map(is_changed).collect::<BTreeSet<_>>() {
-            self.compare(plain.apps(), session);
+        let is_changed = |effect: &Effect| if let Effect::Changed(it) = effect { Some(*it) } else { None };
+        for session in applied.effects.iter().filter_map(is_changed).collect::<BTreeSet<_>>() {
+            self.compare(plain.state().apps(), session);
         }
-        assert_eq!(self.machine.app_index().next_due(), plain.app_index().next_due());
-        if !plain.level().has(Feature::Offloading) {
+        assert_eq!(self.machine.index().next_due(), plain.index().next_due());
+        if !plain.state().level().has(Feature::Offloading) {
             return;
         }
         self.random ^= entry.time.0;
-        let waiting: Vec<_> = self.machine.apps().offloadable(EntryTime(0)).map(|it| it.generation).collect();
+        let waiting: Vec<_> = self.machine.state().apps().offloadable(EntryTime(0)).map(|it| it.generation).collect();
         let chosen: Vec<_> = waiting.into_iter().filter(|_| self.draw(3) > 0).collect();
         if !chosen.is_empty() {
-            let command = Command::App(AppCommand::Offload(chosen.clone()));
+            let command = EntryCommand::Engine(Command::Offload(chosen.clone()));
             self.commit(index, Entry { command, request: None, lookups: None, ..entry.clone() });
             for session in chosen {
-                self.compare(plain.apps(), session);
+                self.compare(plain.state().apps(), session);
             }
         }
         match self.draw(if self.disk.is_empty() { 0 } else { 64 }) {
@@ -67,11 +70,14 @@ impl Twin {
 
     /// Takes a snapshot, which must leave only the records of offloaded sessions. Compares every session.
     pub(crate) fn take_snapshot(&mut self, index: u64, plain: &StateMachine) {
-        self.snapshot = Some((self.machine.snapshot(), index));
+        self.snapshot = Some((self.machine.state().snapshot(), index));
         self.log.clear();
         self.sweep();
-        let (own, plain) = (self.machine.apps(), plain.apps());
-        assert_eq!(self.disk.keys().cloned().collect::<BTreeSet<_>>(), own.records().map(|it| it.key()).collect());
+        let (own, plain) = (self.machine.state().apps(), plain.state().apps());
+        assert_eq!(
+            self.disk.keys().cloned().collect::<BTreeSet<_>>(),
+            own.records().map(|it| record_key(&it)).collect()
+        );
         assert!(own.sessions().map(|it| it.generation).eq(plain.sessions().map(|it| it.generation)));
         assert!(own.references().eq(plain.references()), "the blob collector would see other references");
         plain.sessions().for_each(|session| self.compare(plain, session.generation));
@@ -93,8 +99,8 @@ impl Twin {
     fn apply(&mut self, index: u64, entry: &Entry) -> Applied {
         let records = self.machine.records_for(&entry.command).into_iter().map(|id| self.read(id)).collect();
         let mut applied = self.machine.apply_with(index, entry, records);
-        applied.app_effects.retain(|effect| match effect {
-            AppEffect::History(HistoryWrite::Put { key, value }) if is_record_key(key) => {
+        applied.effects.retain(|effect| match effect {
+            Effect::History(HistoryWrite::Put { key, value }) if is_record_key(key) => {
                 self.disk.insert(key.clone(), value.clone());
                 false
             }
@@ -104,12 +110,12 @@ impl Twin {
     }
 
     fn read(&self, id: RecordId) -> SessionRecord {
-        let stored = self.disk.get(&id.key()).unwrap_or_else(|| panic!("{id:?} was deleted"));
-        id.open(stored).or_else(|| id.open(self.at_peers.get(&id.key())?)).expect("an intact copy")
+        let stored = self.disk.get(&record_key(&id)).unwrap_or_else(|| panic!("{id:?} was deleted"));
+        id.open(stored).or_else(|| id.open(self.at_peers.get(&record_key(&id))?)).expect("an intact copy")
     }
 
     fn compare(&self, plain: &Apps, generation: Generation) {
-        let (own, expected) = (self.machine.apps().share_at(generation), plain.loaded(generation));
+        let (own, expected) = (self.machine.state().apps().share_at(generation), plain.loaded(generation));
         assert_eq!(own.is_some(), expected.is_some());
         let Some(((head, revision), expected)) = own.zip(expected) else { return };
         assert_eq!(Summary::of(&head, &revision), Summary::of(expected, &revision));
@@ -125,7 +131,7 @@ impl Twin {
 
     fn sweep(&mut self) {
         let (saved, index) = self.restored();
-        self.disk.retain(|key, _| !saved.apps().is_obsolete_record(index, key));
+        self.disk.retain(|key, _| !saved.state().apps().is_obsolete_record(index, key));
     }
 
     fn restart(&mut self) {

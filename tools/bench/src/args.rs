@@ -1,18 +1,28 @@
-//! Declares the subcommands and arguments of `rekindle bench`.
+//! Declares the subcommands and arguments of `rekindle-bench`.
 
 use std::path::PathBuf;
 
-use clap::Subcommand;
+use clap::{Parser, Subcommand};
 
 use crate::cluster::args::BenchCluster;
 use crate::history::BenchHistory;
 use crate::load::Kind;
+use crate::options::Global;
 use crate::strategies::args::BenchStrategies;
 use crate::waiting::BenchWaiting;
 
-/// `bench`
+/// Run benchmarks on this machine, with the `rekindle` binary that is in the same directory as this one.
+#[derive(Parser, Debug)]
+#[command(name = "rekindle-bench", term_width = 100, arg_required_else_help = true)]
+pub(crate) struct Cli {
+    #[command(flatten)]
+    pub(crate) global: Global,
+    #[command(subcommand)]
+    pub(crate) bench: Bench,
+}
+
 #[derive(Subcommand, Debug)]
-pub enum Bench {
+pub(crate) enum Bench {
     /// Compare the cost of worker crashes under different recovery strategies
     Strategies(BenchStrategies),
     /// Create a data directory with many finished sessions, for `scale.py history`
@@ -21,7 +31,7 @@ pub enum Bench {
     /// Create a data directory with many waiting sessions, for `scale.py offloading`
     #[command(hide = true)]
     Waiting(BenchWaiting),
-    /// Run a worker on pipes for `bench strategies`
+    /// Run a worker on pipes for `rekindle-bench strategies`
     #[command(hide = true)]
     Part {
         /// The role to play
@@ -30,7 +40,7 @@ pub enum Bench {
         #[arg(long)]
         plan: PathBuf,
     },
-    /// Run an app's worker for `bench strategies`
+    /// Run an app's worker for `rekindle-bench strategies`
     #[command(hide = true)]
     Roles {
         /// The roles of the workload

@@ -1,4 +1,4 @@
-//! `rekindle bench cluster`: write and read performance of three nodes, compared with three etcd nodes.
+//! `rekindle-bench cluster`: write and read performance of three nodes, compared with three etcd nodes.
 //!
 //! Both systems run on this machine with default settings. The same loop drives them in alternating rounds, so background load affects both
 //! equally. In both, a write is acknowledged once a majority has it on disk, and reads are linearizable. Rekindle's write is
@@ -22,12 +22,11 @@ use rekindle_console::runtime::block_on;
 use rekindle_console::terminal::output::Output;
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_keeper::process_tree::Process;
-use rekindle_local::LocalNodes;
-use rekindle_local::secret;
+use rekindle_local::{LocalNodes, secret};
+use rekindle_model::ids::NodeId;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
-use rekindle_statemachine::ids::NodeId;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

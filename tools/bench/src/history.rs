@@ -1,4 +1,4 @@
-//! `rekindle bench history`: restores a backup and adds finished sessions to it, much faster than a cluster would run them.
+//! `rekindle-bench history`: restores a backup and adds finished sessions to it, much faster than a cluster would run them.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -7,19 +7,19 @@ use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use rekindle_model::command::{Action, Command, Start};
+use rekindle_model::ids::{NodeId, SessionId};
+use rekindle_model::values::payload::Payload;
 use rekindle_node::backup::Restoration;
+use rekindle_state::entry::{Entry, EntryCommand};
+use rekindle_state::history::{Finished, Store};
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
-use rekindle_statemachine::apps::history::{Finished, Store};
-use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::command::{Command, Entry};
-use rekindle_statemachine::ids::{NodeId, SessionId};
 
 /// Each has a label with one of this many values.
 const CUSTOMERS: u64 = 100_000;
 
 #[derive(Args, Debug)]
-pub struct BenchHistory {
+pub(crate) struct BenchHistory {
     /// A file from `cluster snapshot save`
     backup: PathBuf,
     /// The app in that file to which the sessions belong
@@ -56,16 +56,16 @@ pub(crate) fn run(args: &BenchHistory) -> Result<ExitCode> {
     let (mut before, mut after) = (None, 0);
     let restoration = Restoration::prepare(&args.backup, &args.data_dir, None)?;
     restoration.write_with_entries(&args.advertise, |state| {
-        after = state.apps().history().count();
+        after = state.state().apps().history().count();
         before.get_or_insert(after);
-        Some(entry(state, Command::App(commands.next()?)))
+        Some(entry(state, EntryCommand::Engine(commands.next()?)))
     })?;
     let added = after - before.unwrap_or(0);
     ensure!(added == args.sessions, "only {added} sessions were added; is app `{}` in the backup?", args.app);
     Ok(ExitCode::SUCCESS)
 }
 
-fn start_and_terminate(app: &str, number: u64) -> [AppCommand; 2] {
+fn start_and_terminate(app: &str, number: u64) -> [Command; 2] {
     let (id, customer) = (SessionId(format!("filled-{number}")), (number % CUSTOMERS).to_string());
     let data = format!(r#"{{"order":{number},"customer":{customer}}}"#).into();
     let start = Start {
@@ -76,11 +76,11 @@ fn start_and_terminate(app: &str, number: u64) -> [AppCommand; 2] {
         seed: rand::random(),
         ..Start::default()
     };
-    [AppCommand::Start(Box::new(start)), AppCommand::Control { id, action: Action::Terminate, reason: String::new() }]
+    [Command::Start(Box::new(start)), Command::Control { id, action: Action::Terminate, reason: String::new() }]
 }
 
-pub(crate) fn entry(state: &StateMachine, command: Command) -> Entry {
-    let (time, query) = (state.time(), state.queries([&command]).pop().flatten());
+pub(crate) fn entry(machine: &StateMachine, command: EntryCommand) -> Entry {
+    let (time, query) = (machine.state().time(), machine.queries([&command]).pop().flatten());
     let lookups = query.map(|query| {
         let release = query.sequence();
         let Ok(lookups) = query.run(&Unused, time, release);

@@ -1,4 +1,4 @@
-//! `rekindle bench load`: checks that a cluster stays stable under heavy load.
+//! `rekindle-bench load`: checks that a cluster stays stable under heavy load.
 //!
 //! Three nodes on this machine continuously commit small probe commands, while each kind of load is applied in turn. A load should cause no
 //! election, and should slow the commits down no more than the disk itself explains.

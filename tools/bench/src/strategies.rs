@@ -1,4 +1,4 @@
-//! `rekindle bench strategies`: the cost of crashes under each restart strategy.
+//! `rekindle-bench strategies`: the cost of crashes under each restart strategy.
 //!
 //! Every strategy runs the same workloads with the same seeded crashes: as an app on a cluster of three nodes and one agent, as processes
 //! on [`pipes`], and, if Erlang is installed, under Erlang supervisors. A run that stops making progress counts as stuck.

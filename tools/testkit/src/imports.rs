@@ -33,7 +33,7 @@ pub fn is_within(module: &str, parent: &str) -> bool {
     module.strip_prefix(parent).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
 }
 
-/// For each module, such as `apps::model`, the modules that it imports. The crate's root has the empty name.
+/// For each module, such as `session::flow`, the modules that it imports. The crate's root has the empty name.
 #[derive(Debug, Default)]
 pub struct Graph(BTreeMap<String, BTreeSet<String>>);
 
@@ -67,9 +67,10 @@ impl Graph {
         graph
     }
 
-    /// The imports that point from one of `layers` to a later one. A module is in the innermost layer that contains it.
+    /// The imports that point from one of `layers` to a later one. A module is in the innermost layer that contains it, and `+`
+    /// joins the modules of one layer.
     pub fn upward_imports(&self, layers: &[&str]) -> Vec<String> {
-        for layer in layers {
+        for layer in layers.iter().flat_map(|layer| layer.split('+')) {
             assert!(self.0.keys().any(|module| is_within(module, layer)), "the layer `{layer}` has no module");
         }
         let is_upward = |from, to| height(layers, from).zip(height(layers, to)).is_some_and(|(from, to)| from < to);
@@ -104,7 +105,8 @@ impl Graph {
 }
 
 fn height(layers: &[&str], module: &str) -> Option<usize> {
-    (0..layers.len()).filter(|at| is_within(module, layers[*at])).max_by_key(|at| layers[*at].len())
+    let parts = layers.iter().enumerate().flat_map(|(at, layer)| layer.split('+').map(move |part| (at, part)));
+    parts.filter(|(_, part)| is_within(module, part)).max_by_key(|(_, part)| part.len()).map(|(at, _)| at)
 }
 
 fn module_of(file: &str) -> Path {
@@ -182,6 +184,7 @@ mod tests {
         assert_eq!(graph(&files).cycles(), [["a", "b", "b::inner", "c"]]);
         assert_eq!(graph(&files).top_level().cycles(), [["a", "b", "c"]]);
         assert_eq!(graph(&files).upward_imports(&["a", "b"]), ["a -> b", "a -> b::inner"]);
+        assert_eq!(graph(&files).upward_imports(&["a+b"]), [""; 0]);
         assert_eq!(graph(&files).unlayered(&["a", "b"]), ["c", "leaf"].into());
         assert!(graph(&files[1..]).cycles().is_empty(), "without the re-export, `b` does not import `c`");
     }

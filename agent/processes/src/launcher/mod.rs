@@ -13,8 +13,8 @@ use std::os::fd::OwnedFd;
 
 pub use rekindle_keeper::messages::Origin;
 use rekindle_keeper::messages::{End, Limits, Program, SpawnError};
-use rekindle_statemachine::ids::SessionKey;
-use rekindle_statemachine::spec::ProcessLimits;
+use rekindle_model::cluster::workers::ProcessLimits;
+use rekindle_model::ids::SessionKey;
 use tokio::net::unix::pipe;
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;

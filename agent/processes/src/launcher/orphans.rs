@@ -20,10 +20,9 @@ use rand::Rng;
 use rekindle_files::{Links, ignore_missing};
 use rekindle_keeper::lineage;
 use rekindle_keeper::process_tree::Process;
-use rekindle_statemachine::ids::{Generation, SessionKey};
+use rekindle_model::ids::{Generation, SessionKey};
+use rekindle_model::printable;
 use serde::{Deserialize, Serialize};
-
-use rekindle_statemachine::printable;
 
 /// The maximum number of characters of a name that are logged.
 const MAX_NAME_CHARS: usize = 100;
@@ -214,7 +213,7 @@ mod tests {
     use std::os::unix::process::{CommandExt, ExitStatusExt};
     use std::process::{Child, Command, Stdio};
 
-    use rekindle_statemachine::ids::SessionId;
+    use rekindle_model::ids::SessionId;
 
     use super::*;
 

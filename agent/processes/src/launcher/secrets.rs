@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rekindle_files::Links;
 use rekindle_launch::dotenv;
-use rekindle_statemachine::spec::Secret;
+use rekindle_model::cluster::workers::Secret;
 
 /// The maximum length of an environment variable.
 const MAX_SECRET_BYTES: u64 = 128 << 10;

@@ -6,8 +6,8 @@ pub mod secrets;
 use std::fmt;
 use std::sync::Arc;
 
-use rekindle_statemachine::ids::{Incarnation, SessionId};
-use rekindle_statemachine::printable::printable;
+use rekindle_model::ids::{Incarnation, SessionId};
+use rekindle_model::printable::printable;
 
 /// One line of a worker's log, without its line break.
 #[derive(Clone, Copy, Debug)]

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use rekindle_statemachine::printable::printable;
+use rekindle_model::printable::printable;
 use rekindle_wire::json_lines::JSON_VALUE_STARTS;
 
 /// Replaces a secret.

@@ -4,9 +4,9 @@
 //! agent's request. The others stay in its memory, where they bound the work that a crash repeats.
 
 use bytes::Bytes;
+use rekindle_model::limits::CHECKPOINT_FILE_BYTES;
+use rekindle_model::values::payload::JSON;
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_statemachine::apps::limits::CHECKPOINT_FILE_BYTES;
-use rekindle_statemachine::apps::payload::JSON;
 use rekindle_wire::frames::{FILE_CHECKPOINT, FromWorker};
 use rekindle_wire::json_lines::{AgentLine, OfferedState};
 use serde_json::value::RawValue;

@@ -5,9 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rekindle_statemachine::apps::payload::JSON;
-use rekindle_statemachine::import::{FILE_STATE, ImportedCheckpoint, StableRole};
-use rekindle_statemachine::saved::SavedStep;
+use rekindle_model::import::{FILE_STATE, ImportedCheckpoint, SavedStep, StableRole};
+use rekindle_model::values::payload::JSON;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 

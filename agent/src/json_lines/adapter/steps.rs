@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rekindle_launch::json_lines::Spec;
-use rekindle_statemachine::apps::journal::Verdict;
-use rekindle_statemachine::apps::limits;
-use rekindle_statemachine::apps::payload::JSON;
-use rekindle_statemachine::printable::excerpt;
+use rekindle_model::journal::Verdict;
+use rekindle_model::limits;
+use rekindle_model::printable::excerpt;
+use rekindle_model::values::payload::JSON;
 use rekindle_wire::frames::{CallInfo, FromWorker};
 use rekindle_wire::json_lines::{AgentLine, StepState};
 use serde::{Deserialize, Serialize};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rekindle_statemachine::apps::flow::Flow;
-use rekindle_statemachine::apps::flow::permits::{Demand, StepLimit};
-use rekindle_statemachine::apps::journal::Verdict;
-use rekindle_statemachine::apps::rollback::signature::Signature;
-use rekindle_statemachine::apps::trace::TraceContext;
+use rekindle_model::interactions::permits::{Demand, StepLimit};
+use rekindle_model::interactions::signature::Signature;
+use rekindle_model::journal::Verdict;
+use rekindle_model::session::flow::Flow;
+use rekindle_model::session::trace::TraceContext;
 use serde::{Deserialize, Serialize};
 
 use super::is_default;
@@ -26,7 +26,7 @@ pub enum StepLimits {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "type", rename_all = "lowercase")]
+#[serde(remote = "Self", tag = "type", rename_all = "lowercase")]
 pub enum FromWorker {
     Hello {
         protocol: u32,
@@ -332,6 +332,11 @@ pub enum FromWorker {
         /// The form of [`FromWorker::Undone`] in the stored bundles of release 0.3.0.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         undone: Option<String>,
+    },
+    /// The worker's event loop is blocked, by the frame's instance unless that is 0.
+    Blocked {
+        /// The stack, or a description. It is empty if a debugger has stopped the process.
+        text: String,
     },
     /// The worker has compensated the late success of the step with this key. It counts even if the instance's other frames are ignored.
     Undone {

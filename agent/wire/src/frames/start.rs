@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use rekindle_model::session::trace::TraceContext;
+use rekindle_model::values::payload::truncated;
 use rekindle_protocol::network::Pool;
-use rekindle_statemachine::apps::payload::truncated;
-use rekindle_statemachine::apps::trace::TraceContext;
 use serde::{Deserialize, Serialize};
 
 use super::is_default;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use rekindle_model::journal::Verdict;
 use rekindle_protocol::image::StateId;
-use rekindle_statemachine::apps::journal::Verdict;
 use serde::{Deserialize, Serialize};
 
 use super::{FamilyInfo, LedgerInfo, Restart, Trace, Undo, is_default};

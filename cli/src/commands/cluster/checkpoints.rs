@@ -16,9 +16,9 @@ use blake3::Hasher;
 use futures::future::join_all;
 use rekindle_agent::{BlobError, BlobOwner, BlobStore};
 use rekindle_console::terminal::stderr_log::say;
+use rekindle_model::ids::{Generation, SessionId};
 use rekindle_net::encryption::{self, FileReader};
 use rekindle_node::backup::{CHECKPOINTS, Contents, Restored, StoredBlob};
-use rekindle_statemachine::ids::{Generation, SessionId};
 
 /// How often to renew the hold that suspends deletion in a store. Much shorter than a hold's lifetime.
 const RENEW_INTERVAL: Duration = Duration::from_mins(1);

@@ -10,13 +10,12 @@ use anyhow::{Context, Result, anyhow, bail};
 use rekindle_console::terminal::output::{Output, shell_word};
 use rekindle_console::terminal::stderr_log;
 use rekindle_files::AtomicFile;
+use rekindle_model::session::provenance::{PAUSED_BY_RESTORE_LABEL, RESTORED_LABEL};
 use rekindle_net::backoff::Backoff;
 use rekindle_net::encryption::FileWriter;
 use rekindle_node::backup::{self, Contents, Restoration, Restored, StoredBlob};
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, normalise};
-use rekindle_statemachine::apps::RESTORED_LABEL;
-use rekindle_statemachine::apps::provenance::PAUSED_BY_RESTORE_LABEL;
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -47,7 +46,7 @@ pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -
             let missing = contents.blobs.len() - checkpoints::verify(file, &contents)?.len();
             report(file, &contents, missing, output)
         }
-        SnapshotCommand::Restore { file, data_dir, at, blobs, cluster, .. } => {
+        SnapshotCommand::Restore { file, data_dir, at, blobs, cluster } => {
             let endpoint = normalise(at)?;
             let mut restoration = Restoration::prepare(file, data_dir, cluster.as_deref())?;
             restoration.pause()?;

@@ -6,13 +6,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Result;
 use rekindle_console::terminal::output::{Output, tabulate};
+use rekindle_model::cluster::access;
 use rekindle_net::secret::Token;
 use rekindle_proto::convert::closed::{EnumError, WireEnum};
 use rekindle_proto::convert::token::worker_scope;
 use rekindle_proto::v1;
 use rekindle_rpc::ClientError;
-use rekindle_statemachine::access;
-use rekindle_statemachine::ids::TokenName;
 use serde::Serialize;
 
 use crate::args::{Global, Permission, TokenCommand};
@@ -64,12 +63,12 @@ fn create(name: &str, file: &Path, access: &access::Access, global: &Global, out
     let worker = worker_scope(access);
     let (hides_values, expires_at_ms) = (access.hides_values, access.expires_at_ms.unwrap_or(0));
     let connection = client(global)?;
-    let token = Token::generate(TokenName(name.to_owned()));
+    let token = Token::generate(name.to_owned());
     // Write the file first: a registered token that was never saved would be useless.
     token.write(file)?;
     let request = v1::CreateTokenRequest {
         name: name.to_owned(),
-        digest: token.digest().0.to_vec(),
+        digest: token.digest().to_vec(),
         right: right.to_wire(),
         sessions: sessions.to_owned(),
         apps: apps.to_owned(),

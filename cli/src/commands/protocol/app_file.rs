@@ -7,11 +7,11 @@ use anyhow::{Result, anyhow, bail};
 use rekindle_console::apps::app_file::AppFile;
 use rekindle_console::apps::lint::Lint;
 use rekindle_console::{exit, protocols};
+use rekindle_model::revision::RevisionSpec;
+use rekindle_model::shared::Shared;
 use rekindle_node::apps::local_revision;
 use rekindle_protocol::network::Network;
 use rekindle_protocol::program::{DeclaredFamily, DeclaredSize, Program};
-use rekindle_statemachine::apps::revision::RevisionSpec;
-use rekindle_statemachine::shared::Shared;
 
 use crate::args::RecoveryOptions;
 use crate::commands::block_on;

@@ -12,6 +12,7 @@ use rekindle_console::deployment::DeploymentFile;
 use rekindle_console::preflight::{self, Warning};
 use rekindle_console::terminal::output::{Output, Tone};
 use rekindle_console::{exit, protocols};
+use rekindle_model::printable;
 use rekindle_node::apps::local_revision;
 use rekindle_protocol::check::{Accepted, CheckOptions, Method, Verdict, sizes_text};
 use rekindle_protocol::code::Code;
@@ -19,7 +20,6 @@ use rekindle_protocol::corpus::{self, CorpusReport};
 use rekindle_protocol::diagnostics::{Colour, Diagnostic, Located, Report, Severity, SourceFile, Span};
 use rekindle_protocol::explain::Explanation;
 use rekindle_protocol::program::{Dialect, Program};
-use rekindle_statemachine::printable;
 use serde::Serialize;
 
 use self::runtime::{RunsAsApp, SecondOpinion};
@@ -72,7 +72,7 @@ struct NotRun {
 fn not_run(program: &Program, accepted: &[Accepted]) -> Vec<NotRun> {
     let refused = |accepted: &Accepted| {
         let image = program.compile(Some(&accepted.protocol)).ok()?;
-        let why = rekindle_statemachine::protocols::check(&image).err()?.to_string();
+        let why = rekindle_model::import::image::check(&image).err()?.to_string();
         Some(NotRun { protocol: accepted.protocol.clone(), why })
     };
     accepted.iter().filter_map(refused).collect()

@@ -15,7 +15,7 @@ use rekindle_protocol::recovery::policy::Mode;
 use serde::Serialize;
 
 use crate::args::{CodeLanguage, ProtocolCodegen};
-use crate::commands::apps::{python, typescript};
+use crate::commands::project::{python, typescript};
 
 /// The input of the code generator.
 struct Source {

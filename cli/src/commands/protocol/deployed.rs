@@ -7,15 +7,14 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow, bail};
 use rekindle_console::apps::app_file::is_app_file;
 use rekindle_console::deployment::{DeploymentFile, as_app};
-use rekindle_console::exit;
-use rekindle_console::protocols;
+use rekindle_console::{exit, protocols};
+use rekindle_model::revision::{Policy, RevisionSpec};
+use rekindle_model::shared::Shared;
 use rekindle_protocol::image::{Image, Machine};
 use rekindle_protocol::network::{declared_name, folded};
 use rekindle_protocol::program::Program;
 use rekindle_protocol::recovery::analysis::{Deployment, RoleDeployment};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_statemachine::apps::revision::{Policy, RevisionSpec};
-use rekindle_statemachine::shared::Shared;
 
 use super::app_file::{self, Workflow};
 use crate::args::RecoveryOptions;

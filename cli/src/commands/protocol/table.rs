@@ -5,13 +5,13 @@ use rekindle_console::apps::app_file::is_app_file;
 use rekindle_console::apps::recovery_table::{json, text};
 use rekindle_console::exit;
 use rekindle_console::terminal::output::Output;
+use rekindle_model::revision::RevisionSpec;
 use rekindle_proto::convert::recovery_table::rows;
 use rekindle_proto::v1;
 use rekindle_protocol::image::Machine;
 use rekindle_protocol::recovery::analysis::{analyse, named_analysis};
 use rekindle_protocol::recovery::table::render::{named_table, table_text};
 use rekindle_protocol::recovery::table::{Policy, recovery_table};
-use rekindle_statemachine::apps::revision::RevisionSpec;
 
 use super::app_file;
 use super::deployed::{self, Subject};

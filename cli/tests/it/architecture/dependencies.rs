@@ -6,16 +6,21 @@ use std::process::Command;
 
 use serde_json::Value;
 
+use crate::harness::support::root;
+
 /// The workspace crates that each crate may depend on, excluding dev-dependencies.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("rekindle-os", &[]),
     ("rekindle-files", &["rekindle-os"]),
     ("rekindle-keeper", &["rekindle-os"]),
     ("rekindle-protocol", &[]),
-    ("rekindle-statemachine", &["rekindle-protocol"]),
-    ("rekindle-net", &["rekindle-os", "rekindle-files", "rekindle-statemachine"]),
-    ("rekindle-proto", &["rekindle-protocol", "rekindle-statemachine"]),
-    ("rekindle-rpc", &["rekindle-net", "rekindle-proto", "rekindle-statemachine"]),
+    ("rekindle-model", &["rekindle-protocol"]),
+    ("rekindle-legacy", &["rekindle-protocol", "rekindle-model"]),
+    ("rekindle-state", &["rekindle-protocol", "rekindle-model", "rekindle-legacy"]),
+    ("rekindle-statemachine", &["rekindle-protocol", "rekindle-model", "rekindle-legacy", "rekindle-state"]),
+    ("rekindle-net", &["rekindle-os", "rekindle-files"]),
+    ("rekindle-proto", &["rekindle-protocol", "rekindle-model"]),
+    ("rekindle-rpc", &["rekindle-net", "rekindle-proto", "rekindle-model"]),
     (
         "rekindle-node",
         &[
@@ -25,23 +30,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-proto",
             "rekindle-rpc",
             "rekindle-protocol",
+            "rekindle-model",
+            "rekindle-legacy",
+            "rekindle-state",
             "rekindle-statemachine",
         ],
     ),
     (
         "rekindle-blobs",
-        &[
-            "rekindle-files",
-            "rekindle-net",
-            "rekindle-proto",
-            "rekindle-protocol",
-            "rekindle-rpc",
-            "rekindle-statemachine",
-        ],
+        &["rekindle-files", "rekindle-net", "rekindle-proto", "rekindle-protocol", "rekindle-rpc", "rekindle-model"],
     ),
-    ("rekindle-launch", &["rekindle-os", "rekindle-files", "rekindle-keeper", "rekindle-protocol"]),
-    ("rekindle-wire", &["rekindle-protocol", "rekindle-statemachine"]),
-    ("rekindle-app-core", &["rekindle-protocol", "rekindle-statemachine", "rekindle-wire"]),
+    ("rekindle-launch", &["rekindle-os", "rekindle-files", "rekindle-protocol"]),
+    ("rekindle-wire", &["rekindle-protocol", "rekindle-model"]),
+    ("rekindle-agent-core", &["rekindle-protocol", "rekindle-model", "rekindle-wire"]),
     (
         "rekindle-processes",
         &[
@@ -52,7 +53,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-proto",
             "rekindle-protocol",
             "rekindle-net",
-            "rekindle-statemachine",
+            "rekindle-model",
             "rekindle-wire",
         ],
     ),
@@ -61,7 +62,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "rekindle-processes",
             "rekindle-os",
-            "rekindle-app-core",
+            "rekindle-agent-core",
             "rekindle-wire",
             "rekindle-blobs",
             "rekindle-launch",
@@ -71,7 +72,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-proto",
             "rekindle-rpc",
             "rekindle-protocol",
-            "rekindle-statemachine",
+            "rekindle-model",
         ],
     ),
     (
@@ -82,7 +83,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-keeper",
             "rekindle-net",
             "rekindle-protocol",
-            "rekindle-statemachine",
+            "rekindle-model",
             "rekindle-proto",
             "rekindle-rpc",
             "rekindle-launch",
@@ -92,11 +93,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "rekindle-local",
         &[
             "rekindle-os",
-            "rekindle-app-core",
+            "rekindle-agent-core",
             "rekindle-wire",
             "rekindle-files",
             "rekindle-keeper",
             "rekindle-protocol",
+            "rekindle-model",
+            "rekindle-state",
             "rekindle-statemachine",
             "rekindle-proto",
             "rekindle-rpc",
@@ -112,7 +115,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "rekindle-os",
             "rekindle-files",
-            "rekindle-statemachine",
+            "rekindle-model",
             "rekindle-proto",
             "rekindle-rpc",
             "rekindle-net",
@@ -139,11 +142,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-files",
             "rekindle-keeper",
             "rekindle-protocol",
+            "rekindle-model",
+            "rekindle-state",
             "rekindle-statemachine",
             "rekindle-proto",
             "rekindle-rpc",
             "rekindle-net",
             "rekindle-console",
+            "rekindle-launch",
             "rekindle-node",
             "rekindle-local",
             "rekindle-sdk",
@@ -155,7 +161,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-os",
             "rekindle-files",
             "rekindle-protocol",
-            "rekindle-statemachine",
+            "rekindle-model",
             "rekindle-proto",
             "rekindle-rpc",
             "rekindle-node",
@@ -165,7 +171,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-local",
             "rekindle-web",
             "rekindle-telemetry",
-            "rekindle-bench",
             "rekindle-sdk",
         ],
     ),
@@ -176,7 +181,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "rekindle-jepsen",
         &[
-            "rekindle-app-core",
+            "rekindle-agent-core",
             "rekindle-wire",
             "rekindle-sdk",
             "rekindle-net",
@@ -184,6 +189,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-proto",
             "rekindle-rpc",
             "rekindle-protocol",
+            "rekindle-model",
+            "rekindle-state",
             "rekindle-statemachine",
             "rekindle-virtual",
         ],
@@ -194,11 +201,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that must not depend on anything in `IMPURE`.
-const PURE: [&str; 4] = ["rekindle-wire", "rekindle-app-core", "rekindle-protocol", "rekindle-statemachine"];
+const PURE: [&str; 7] = [
+    "rekindle-model",
+    "rekindle-legacy",
+    "rekindle-state",
+    "rekindle-wire",
+    "rekindle-agent-core",
+    "rekindle-protocol",
+    "rekindle-statemachine",
+];
 const IMPURE: [&str; 5] = ["tokio", "openraft", "tonic", "rocksdb", "tracing"];
 
-/// The direct dependencies of every workspace crate, excluding dev-dependencies.
-fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
+/// The workspace's crates, as `cargo metadata` describes them.
+fn packages() -> Vec<Value> {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
     let output = Command::new(cargo)
         .args(["metadata", "--format-version", "1", "--no-deps", "--offline"])
@@ -207,9 +222,16 @@ fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
         .expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    let text = |value: &Value| value.as_str().expect("text").to_owned();
-    let packages = metadata["packages"].as_array().expect("packages");
-    packages
+    metadata["packages"].as_array().expect("packages").clone()
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().expect("text").to_owned()
+}
+
+/// The direct dependencies of every workspace crate, excluding dev-dependencies.
+fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
+    packages()
         .iter()
         .map(|package| {
             let dependencies = package["dependencies"].as_array().expect("dependencies");
@@ -229,6 +251,49 @@ fn crates_use_only_what_the_architecture_allows() {
         for used in dependencies[name].iter().filter(|used| present.contains(used.as_str())) {
             assert!(allowed.contains(&used.as_str()), "{name} must not use {used}");
         }
+    }
+}
+
+/// The names of the crates in or below a directory of the workspace.
+fn crates_in(directory: &str) -> BTreeSet<String> {
+    let directory = root().join(directory);
+    let is_inside = |package: &&Value| Path::new(&text(&package["manifest_path"])).starts_with(&directory);
+    let names: BTreeSet<String> = packages().iter().filter(is_inside).map(|package| text(&package["name"])).collect();
+    assert!(!names.is_empty(), "{} has no crate", directory.display());
+    names
+}
+
+/// Fails if a crate in `directory` depends on one of the `forbidden` crates, directly or through others.
+fn assert_independent(directory: &str, forbidden: &BTreeSet<String>) {
+    let dependencies = dependencies();
+    let mut seen = BTreeSet::new();
+    let mut open: Vec<String> = crates_in(directory).into_iter().collect();
+    while let Some(name) = open.pop() {
+        for used in dependencies.get(&name).into_iter().flatten() {
+            assert!(!forbidden.contains(used), "{directory}/ depends on {used}, through {name}");
+            if seen.insert(used) {
+                open.push(used.clone());
+            }
+        }
+    }
+}
+
+#[test]
+fn the_foundation_needs_neither_the_state_machine_nor_the_agent() {
+    assert_independent("foundation", &(&crates_in("statemachine") | &crates_in("agent")));
+}
+
+#[test]
+fn the_binary_contains_no_benchmark_or_other_tool() {
+    assert_independent("cli", &crates_in("tools"));
+}
+
+/// So a changed rule recompiles none of them, and an agent can apply no log entry.
+#[test]
+fn agents_and_clients_need_only_the_model_of_the_state_machine() {
+    let above_the_model = &crates_in("statemachine") - &crates_in("statemachine/model");
+    for directory in ["agent", "clients", "connectors", "frontends/console", "frontends/web", "proto"] {
+        assert_independent(directory, &above_the_model);
     }
 }
 
@@ -283,36 +348,5 @@ fn no_crate_re_exports_another() {
             line.starts_with("pub use rekindle_") && (line.contains(" as ") || !line.contains("::"))
         });
         assert_eq!(hidden, None, "in {}", path.display());
-    }
-}
-
-/// The agent's shell uses only these modules of the state machine, and applies no log entry.
-#[test]
-fn the_agent_uses_only_the_types_of_the_state_machine() {
-    const ALLOWED_MODULES: &[&str] = &[
-        "agents",
-        "apps",
-        "backoff",
-        "command",
-        "features",
-        "ids",
-        "import",
-        "spec",
-        "limits",
-        "printable",
-        "saved",
-        "traits",
-    ];
-    let built = |path: &Path| {
-        ["agent/src", "agent/processes/src", "agent/wire/src", "foundation/blobs/src"]
-            .iter()
-            .any(|root| path.starts_with(root))
-    };
-    for (path, code) in sources().into_iter().filter(|(path, _)| built(path)) {
-        for (at, name) in code.match_indices("rekindle_statemachine::") {
-            let word =
-                code[at + name.len()..].split(|letter: char| !letter.is_alphanumeric()).next().unwrap_or_default();
-            assert!(ALLOWED_MODULES.contains(&word), "{} uses `{word}` of the state machine", path.display());
-        }
     }
 }

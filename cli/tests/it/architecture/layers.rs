@@ -1,12 +1,15 @@
 //! Modules import only the layers below them (see ARCHITECTURE.md). Imports of types and of re-exported names count.
 
-use rekindle_testkit::imports::{self, Files, Graph, is_within};
+use std::collections::BTreeSet;
+
+use rekindle_testkit::imports::{self, Files, Graph};
 
 use crate::harness::support::root;
 
+/// The crates whose top-level modules form no cycle. In the model, the data of a session is one layer of several modules.
 const CRATES: &[&str] = &[
     "agent",
-    "agent/app-core",
+    "agent/core",
     "agent/processes",
     "agent/keeper",
     "agent/wire",
@@ -14,33 +17,42 @@ const CRATES: &[&str] = &[
     "clients/rust",
     "clients/rust-macros",
     "clients/rust-sdk",
-    "foundation/blobs",
-    "crates/console",
+    "connectors/blobs",
+    "frontends/console",
     "foundation/files",
     "foundation/launch",
-    "crates/local",
+    "frontends/local",
     "foundation/net",
     "foundation/os",
-    "crates/telemetry",
-    "crates/web",
+    "frontends/telemetry",
+    "frontends/web",
     "node",
     "proto",
-    "foundation/rpc",
+    "connectors/rpc",
     "protocol",
     "statemachine",
+    "statemachine/legacy",
+    "statemachine/state",
     "tools/bench",
 ];
 
-/// A crate, a module in it, and that module's layers from the lowest to the highest.
+/// A crate, a module in it, and that module's layers from the lowest to the highest. `+` joins the modules of one layer.
 const LAYERS: &[(&str, &str, &str)] = &[
     (
-        "statemachine",
+        "statemachine/model",
         "",
-        "cost backoff ids shared limits printable reply cluster encoding apps deployment command machine codec",
+        "shared ids cluster::limits printable reply cluster encoding limits values \
+         journal+interactions+rollback+revision+session+effect report command recovery directive import codec",
     ),
-    ("statemachine", "apps::", "model history state rules views"),
-    ("agent/app-core", "", "journal channels interactions supervisor session hosting"),
-    ("agent", "", "error heap apps json_lines link agent"),
+    ("statemachine/state", "", "history tables entry state codec"),
+    ("statemachine", "", "rules views machine"),
+    ("agent/core", "", "journal channels interactions supervisor session hosting"),
+    (
+        "node",
+        "",
+        "runtime error net admission storage config state history raft membership leases backup access leader services start",
+    ),
+    ("agent", "", "error heap shell json_lines link agent"),
     (
         "protocol",
         "recovery::",
@@ -48,14 +60,14 @@ const LAYERS: &[(&str, &str, &str)] = &[
     ),
     ("protocol", "recovery::table::", "rows space undo coarse render"),
     (
-        "statemachine",
-        "deployment::",
-        "tables saved spec reasons command outputs effect events recovery steps questions session protocols index \
-         rules views",
+        "statemachine/legacy",
+        "",
+        "limits tables saved spec reasons command outputs directive events recovery steps questions session deployments \
+         index rules acknowledgements view replay import summaries stable_line codec",
     ),
     (
-        "statemachine",
-        "deployment::rules::",
+        "statemachine/legacy",
+        "rules::",
         "context strategy version directives garbage_collection placement session_end budget crash_loop decision \
          transfer recovery_start pause failure agent_loss position acknowledgement blocked deadlock finish cancel \
          checkpoint_request signal step emit release relocation checkpoint start",
@@ -63,11 +75,22 @@ const LAYERS: &[(&str, &str, &str)] = &[
 ];
 
 /// The crates whose import cycles are limited to [`MAX_CYCLE_FILES`].
-const SMALL_CYCLES: [&str; 3] = ["statemachine", "agent/app-core", "clients/rust-sdk"];
+const SMALL_CYCLES: [&str; 6] = [
+    "statemachine",
+    "statemachine/legacy",
+    "statemachine/model",
+    "statemachine/state",
+    "agent/core",
+    "clients/rust-sdk",
+];
 const MAX_CYCLE_FILES: usize = 5;
 
-/// The modules of the state machine that may import the reader of stored deployments. "" is the crate's root.
-const READERS: [&str; 4] = ["", "command", "machine", "codec"];
+/// For each crate that depends on the reader of old data, the files that may name it.
+const READERS: &[(&str, &[&str])] = &[
+    ("statemachine/state", &["codec.rs", "entry.rs", "state.rs"]),
+    ("statemachine", &["machine/legacy.rs"]),
+    ("node", &["leader/queries/stored.rs", "services/dispatch/lookup.rs", "services/sessions/imports.rs"]),
+];
 
 fn sources(name: &str) -> Files {
     imports::read(&root().join(name).join("src"))
@@ -81,7 +104,8 @@ fn violations(name: &str, files: &Files) -> Vec<String> {
         let layers: Vec<String> = layers.split(' ').map(|layer| format!("{parent}{layer}")).collect();
         let layers: Vec<&str> = layers.iter().map(String::as_str).collect();
         found.extend(graph.upward_imports(&layers));
-        let unlayered = graph.unlayered(&layers).into_iter().filter(|module| module.starts_with(parent));
+        let unlayered =
+            graph.unlayered(&layers).into_iter().filter(|module| !module.is_empty() && module.starts_with(parent));
         found.extend(unlayered.map(|module| format!("`{module}` has no layer")));
     }
     found
@@ -89,7 +113,7 @@ fn violations(name: &str, files: &Files) -> Vec<String> {
 
 #[test]
 fn modules_use_only_those_below() {
-    for name in CRATES.iter().filter(|name| LAYERS.iter().any(|(layered, ..)| layered == *name)) {
+    for name in LAYERS.iter().map(|(name, ..)| *name).collect::<BTreeSet<_>>() {
         assert_eq!(violations(name, &sources(name)), [""; 0], "in {name}");
     }
 }
@@ -97,8 +121,10 @@ fn modules_use_only_those_below() {
 #[test]
 fn a_planted_upward_import_is_found() {
     for (name, file, import, expected) in [
-        ("statemachine", "apps/model/planted.rs", "use crate::apps::Apps;", "apps::model::planted -> apps::state"),
-        ("agent/app-core", "journal/planted.rs", "use crate::Engine;", "journal::planted -> hosting::engine"),
+        ("statemachine", "rules/planted.rs", "use crate::StateMachine;", "rules::planted -> machine"),
+        ("statemachine/model", "session/planted.rs", "use crate::directive::ToAgent;", "session::planted -> directive"),
+        ("node", "leader/planted.rs", "use crate::services::server;", "leader::planted -> services::server"),
+        ("agent/core", "journal/planted.rs", "use crate::Engine;", "journal::planted -> hosting::engine"),
     ] {
         let mut files = sources(name);
         files.insert(file.to_owned(), import.to_owned());
@@ -125,12 +151,23 @@ fn import_cycles_within_a_layer_are_small() {
 }
 
 #[test]
-fn only_dispatch_and_codecs_import_the_rules_of_stored_deployments() {
-    let graph = Graph::of(&sources("statemachine"));
-    let entering: Vec<_> =
-        graph.imports().filter(|(from, to)| is_within(to, "deployment") && !is_within(from, "deployment")).collect();
-    assert!(!entering.is_empty());
-    for (from, to) in entering {
-        assert!(READERS.iter().any(|module| is_within(from, module)), "{from} -> {to}");
+fn no_live_rule_imports_the_reader_of_old_data() {
+    for (name, allowed) in READERS {
+        let files = sources(name);
+        let naming = files.iter().filter(|(file, text)| !file.contains("tests") && text.contains("rekindle_legacy::"));
+        assert_eq!(naming.map(|(file, _)| file.as_str()).collect::<Vec<_>>(), *allowed, "in {name}");
+    }
+}
+
+/// There is one engine. `App` begins only the names of types that describe a deployed app, and those that gRPC fixes.
+#[test]
+fn the_state_machine_has_no_type_with_the_prefix_app() {
+    for name in ["statemachine", "statemachine/model", "statemachine/state"] {
+        for (file, text) in sources(name) {
+            let definitions =
+                ["struct App", "enum App", "type App"].into_iter().flat_map(|start| text.split(start).skip(1));
+            let prefixed = definitions.filter(|rest| rest.starts_with(char::is_uppercase));
+            assert_eq!(prefixed.count(), 0, "in {name}/src/{file}");
+        }
     }
 }

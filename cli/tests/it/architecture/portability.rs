@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::dependencies::sources;
 
-/// The sources of the binary, except its benchmarks, and of the Rust SDK.
-const SHIPPED: [&str; 6] = ["agent", "cli", "clients/rust-sdk", "crates", "foundation", "node"];
+/// The sources of the binary and of the Rust SDK.
+const SHIPPED: [&str; 7] = ["agent", "cli", "clients/rust-sdk", "connectors", "frontends", "foundation", "node"];
 
 const LINUX_ONLY: [&str; 21] = [
     "\"/proc",
@@ -35,15 +35,15 @@ const LINUX_ONLY: [&str; 21] = [
 const HOSTING: [&str; 5] = [
     "agent/keeper/",
     "agent/processes/src/launcher/orphans.rs",
-    "agent/src/apps/code/container.rs",
-    "agent/src/apps/memory.rs",
-    "cli/src/commands/apps/embedded.rs",
+    "agent/src/shell/code/container.rs",
+    "agent/src/shell/workers/memory.rs",
+    "cli/src/commands/project/embedded.rs",
 ];
 
 /// Code that has a substitute for each facility, or only loses an optimisation without it.
 const WITH_SUBSTITUTES: [&str; 5] = [
     "foundation/os/",
-    "agent/src/apps/attached/neighbour.rs",
+    "agent/src/shell/attached/neighbour.rs",
     "clients/rust-sdk/src/grants/lease.rs",
     "clients/rust-sdk/src/instance/matching/executable.rs",
     "clients/rust-sdk/src/serving/registration.rs",

@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use nix::sys::signal::Signal;
 
-use crate::harness::support::{Running, processes_with, rekindle, wait_for};
+use crate::harness::support::{Running, processes_with, rekindle_bench, wait_for};
 
 #[test]
 fn an_interrupted_benchmark_leaves_nothing_behind() {
@@ -16,8 +16,8 @@ fn an_interrupted_benchmark_leaves_nothing_behind() {
     for arguments in endless {
         let folder = tempfile::tempdir().expect("a folder");
         let processes = || processes_with("TMPDIR", folder.path().to_str().expect("UTF-8")).len();
-        let mut command = rekindle(["bench"]);
-        let mut bench = Running::start(command.args(arguments).env("TMPDIR", folder.path()).stdout(Stdio::null()));
+        let mut command = rekindle_bench(arguments);
+        let mut bench = Running::start(command.env("TMPDIR", folder.path()).stdout(Stdio::null()));
         wait_for("it and three nodes", || processes() >= 4);
         bench.signal(Signal::SIGTERM);
         assert_eq!(bench.ended().code(), Some(143), "{arguments:?}");

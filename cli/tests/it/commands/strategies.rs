@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use crate::harness::support::{finish, last_json, rekindle};
+use crate::harness::support::{finish, last_json, rekindle_bench};
 
 #[test]
 fn protocol_recovery_always_completes_and_redoes_no_unnecessary_work() {
-    let mut bench = rekindle(["bench", "strategies", "ring", "crawler", "--crashes", "2", "--runs", "1", "-o", "json"]);
+    let mut bench = rekindle_bench(["strategies", "ring", "crawler", "--crashes", "2", "--runs", "1", "-o", "json"]);
     let output = finish(bench.args(["--lines", "4"]));
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let report = last_json(&output);

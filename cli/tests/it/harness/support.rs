@@ -50,6 +50,15 @@ pub(crate) fn rekindle<I: AsRef<std::ffi::OsStr>>(arguments: impl IntoIterator<I
     command
 }
 
+/// A `rekindle-bench` command.
+pub(crate) fn rekindle_bench<I: AsRef<std::ffi::OsStr>>(arguments: impl IntoIterator<Item = I>) -> Command {
+    let binary = Path::new(REKINDLE).with_file_name("rekindle-bench");
+    assert!(binary.exists(), "the benchmarks are not built; run `cargo build --workspace --bins` first");
+    let mut command = Command::new(binary);
+    command.args(arguments).stdin(Stdio::null());
+    command
+}
+
 /// Runs a command to completion.
 pub(crate) fn finish(command: &mut Command) -> Output {
     command.output().expect("the binary runs")

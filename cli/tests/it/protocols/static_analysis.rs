@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Output;
 
-use rekindle_statemachine::limits::ROLES;
+use rekindle_model::cluster::limits::ROLES;
 use serde_json::Value;
 use tempfile::TempDir;
 

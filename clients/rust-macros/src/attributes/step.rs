@@ -123,7 +123,7 @@ pub(crate) fn declare(tokens: TokenStream, function: &ItemFn) -> Result<TokenStr
 
     let mut adapters = parameters.adapter("__run", ident, None, &value);
     let mut calls = options.calls;
-    let mut names = TokenStream::new();
+    let mut names = quote!(.step(#name, __run));
     if let Some(lookup) = &options.lookup {
         let lookup_name = format!("look up {name}");
         adapters.extend(parameters.adapter("__look_up", lookup, None, &value));
@@ -133,7 +133,7 @@ pub(crate) fn declare(tokens: TokenStream, function: &ItemFn) -> Result<TokenStr
     if let Some(compensation) = &options.compensate {
         adapters.extend(parameters.adapter("__compensate", compensation, Some(&value), &quote!(())));
         calls.extend(quote!(.compensate_with(__compensate)));
-        names.extend(quote!(.step(#name, __run).compensation_with(#name, __compensate)));
+        names.extend(quote!(.compensation_with(#name, __compensate)));
     }
 
     let constant = Ident::new(&ident.unraw().to_string().to_uppercase(), ident.span());

@@ -1,1 +1,1 @@
-../../../../foundation/rpc/src/proxies.rs
+../../../../connectors/rpc/src/proxies.rs

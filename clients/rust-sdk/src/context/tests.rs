@@ -1,5 +1,6 @@
 //! Runs `dispatch` against scripted answers of the agent.
 
+use std::panic::Location;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use crate::frames::{Delivery, Frame, FromAgent, Outbox};
 use crate::instance::progress::Progress;
 use crate::instance::{CURRENT, Instance, checkpoint};
 use crate::payload::Payload;
+use crate::step::Step;
 
 /// The frames that an incarnation wrote, and its result if it returned.
 struct Run {
@@ -198,7 +200,8 @@ fn a_replay_takes_its_results_from_a_forecast_until_a_request_differs() {
         };
         context.instance.handle(frame(json!({"type": "forecast", "after": 0, "steps": steps}), "1234"));
         let call = |(request, cents)| {
-            let mut step = context.step_with("charge", charge, cents).into_future();
+            let mut step =
+                Step::with_input(&context.instance, "charge", Location::caller(), charge, cents).into_future();
             assert!(step.as_mut().now_or_never().is_none());
             let sent = frame(json!({"type": "result", "request": request, "outcome": "ok", "order": request}), "0");
             let result = context.instance.state().steps.foreseen.take().unwrap_or(sent);

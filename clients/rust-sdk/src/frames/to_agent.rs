@@ -161,6 +161,9 @@ pub(crate) enum ToAgent {
     Checkpoint {
         stopped: bool,
     },
+    Blocked {
+        text: String,
+    },
     Log {
         level: String,
         text: String,

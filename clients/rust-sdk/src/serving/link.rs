@@ -165,7 +165,7 @@ impl Link {
             }
             let is_stalled = status.borrow().is_stalled && lease.length.is_some();
             if !std::mem::replace(&mut was_stalled, is_stalled) && is_stalled {
-                connection.send(ToAgent::Log { level: "rekindle-stall".to_owned(), text: STALL.to_owned() });
+                connection.send(ToAgent::Blocked { text: STALL.to_owned() });
             }
             self.confirm(connection, Some(lease));
             let is_polling = is_draining || self.unconfirmed.len() > 1;

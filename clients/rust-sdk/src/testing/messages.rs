@@ -1,4 +1,4 @@
-//! Defines the control frames between a test and the `rekindle` binary. `crates/local/src/search/messages.rs` explains them.
+//! Defines the control frames between a test and the `rekindle` binary. `frontends/local/src/search/messages.rs` explains them.
 
 use std::collections::BTreeMap;
 

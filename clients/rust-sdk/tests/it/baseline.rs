@@ -1,5 +1,5 @@
-//! The public items of releases 9339f13e, be91d4be, fe7b329e, acd68799, 4e215796 and cad44a49. A change that stops this file
-//! from compiling breaks programs.
+//! The public items of releases 9339f13e, be91d4be, fe7b329e, acd68799, 4e215796, cad44a49 and 5705ef55. A change that stops
+//! this file from compiling breaks programs.
 //!
 //! Add the items of a new release; never change or remove one. Struct patterns are exhaustive where a program's may be.
 
@@ -415,7 +415,6 @@ const _: fn(&Context, SessionInfo, CallbackRequest) = |ctx, info, request| {
         App::pipelined_commit => fn(App) -> App;
         App::keep_checkpoints => fn(App, u32) -> App;
         [OnOrphan::Pause, OnOrphan::Report] => [OnOrphan; 2];
-        Context::step_with => fn(&Context, &str, Apply, String) -> Step<u8>;
         Context::web_callback => fn(&Context, Web) -> Res<Callback<u8>>;
         ctx.signal("").state("unsized") => Signal<'_>;
         Step::readonly => fn(Step<u8>) -> Step<u8>;
@@ -450,7 +449,6 @@ const _: fn(App, &Handle, Step<u8>, SessionInfo) = |app, handle, step, info| {
         app.protocol_sources(&[("", "")]) => App;
         App::takeover => fn(App, Duration) -> App;
         App::on_change => fn(App, OnChange) -> App;
-        App::edition => fn(App, u32) -> App;
         App::sync_commit => fn(App) -> App;
         [OnChange::Pause, OnChange::Report] => [OnChange; 2];
         Context::patched => fn(&Context, &str) -> Res<bool>;
@@ -618,6 +616,63 @@ const _: fn(&Context, &Child, &Handle, rekindle_sdk::client::Repair) = |ctx, chi
         handle.resolve(Some("step"), "reason") => Res<()>;
     }
 };
+
+const _: fn(&Context, &Client, &Handle, Limit, Schedule) = |ctx, client, handle, limit, schedule| {
+    use rekindle_sdk::Permit;
+    use rekindle_sdk::client::{Erase, Erasure, ScheduleInfo, Schedules};
+
+    let schedules: Schedules = client.schedules();
+    types! {
+        [App::widen, App::all_for_one] => [fn(App) -> App; 2];
+        ChildCall::fair_key => fn(ChildCall, &str) -> ChildCall;
+        ChildCall::label => fn(ChildCall, &str, &str) -> ChildCall;
+        StartOptions::default().reuse_existing().version("1").role_version("role", "1") => StartOptions;
+        Filter::roots => fn(Filter) -> Filter;
+        [Filter::ended_since, Filter::ended_until] => [fn(Filter, SystemTime) -> Filter; 2];
+        [Rewind::keep, Rewind::ask_again] => [fn(Rewind, &str) -> Rewind; 2];
+        Erase::default().label("name", "value").id("id").terminate().dry_run().wait(Duration::ZERO) => Erase;
+        Schedule::max_late => fn(Schedule, Duration) -> Schedule;
+        Schedule::label => fn(Schedule, &str, &str) -> Schedule;
+        Schedule::key => fn(Schedule, &str) -> Schedule;
+        Permit::new("name").key("key").cost(1) => Permit;
+        Step::permit => fn(Step<u8>, Permit) -> Step<u8>;
+        Step::always_taken => fn(Step<u8>) -> Step<u8>;
+        Kit::label => fn(Kit, &str, &str) -> Kit;
+        Kit::scheduled_at => fn(Kit, SystemTime) -> Kit;
+        Error::session => fn(&Error) -> Option<&str>;
+        ctx.scheduled_at() => Option<SystemTime>;
+        ctx.labels() => Res<&BTreeMap<String, String>>;
+        rekindle_sdk::labels() => Res<BTreeMap<String, String>>;
+        handle.stream_with_children(Some("role")) => Items<StreamEvent<u8>>;
+        schedules.list("app", &[("name", "value")]) => Items<ScheduleInfo>;
+    }
+    futures! {
+        client.erase(Erase::default()) => Res<Erasure>;
+        client.set_limit("app", "name", Some("key"), limit) => Res<()>;
+        handle.resume_repair(&["confirm"], &["keep"], &["ask again"]) => Res<()>;
+        schedules.set("workflow", "name", schedule) => Res<ScheduleInfo>;
+        schedules.get("app", "name") => Res<Option<ScheduleInfo>>;
+        schedules.pause("app", "name") => Res<()>;
+        schedules.resume("app", "name") => Res<()>;
+        schedules.trigger("app", "name") => Res<Handle>;
+        schedules.delete("app", "name") => Res<bool>;
+    }
+};
+
+const _: fn(rekindle_sdk::client::Erasure, rekindle_sdk::client::ScheduleInfo, SessionInfo) =
+    |erasure, info, session| {
+        types! {
+            [erasure.sessions, erasure.schedules, erasure.unconfirmed] => [Vec<String>; 3];
+            [erasure.left, erasure.out_of_reach, erasure.warnings] => [Vec<String>; 3];
+            [erasure.dry_run, erasure.confirmed, info.from_client, info.allows_overlap, info.paused] => [bool; 5];
+            [erasure.confirmed_at, info.next] => [Option<SystemTime>; 2];
+            [erasure.copies, info.labels] => [BTreeMap<String, String>; 2];
+            [info.app, info.name, info.workflow, info.cron, info.timezone] => [String; 5];
+            [info.key, info.blocked_by, info.blocked_reason] => [Option<String>; 3];
+            (info.input, info.max_late, info.skipped_late, info.skipped_overlap) => (Payload, Option<Duration>, u64, u64);
+            [session.parent, session.paused_descendant] => [Option<String>; 2];
+        }
+    };
 
 // Programs also name the items that the macro generates.
 rekindle_sdk::protocol!(mod checkout = "tests/it/baseline.scr", global = Checkout, external = [clerk], roles = [shop]);

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use rekindle_keeper::lookup::SearchPath;
 use rekindle_os::extensions::sync_file_system;
+use rekindle_os::lookup::SearchPath;
 use tempfile::{NamedTempFile, TempDir};
 
 use super::dependencies::{Dependencies, Plan, Source};

@@ -6,9 +6,6 @@
 use std::fmt;
 use std::path::Path;
 
-use rekindle_statemachine::access::TokenDigest;
-use rekindle_statemachine::ids::TokenName;
-
 use super::{ClusterSecret, SecretError, digits, file};
 
 /// Domain separation for the token digest.
@@ -18,7 +15,7 @@ const DIGEST_CONTEXT: &str = "rekindle token";
 #[derive(Clone)]
 pub struct Token {
     /// Its human-readable name.
-    pub name: TokenName,
+    pub name: String,
     secret: ClusterSecret,
 }
 
@@ -30,7 +27,7 @@ impl fmt::Debug for Token {
 
 impl Token {
     /// Generates a random token.
-    pub fn generate(name: TokenName) -> Self {
+    pub fn generate(name: String) -> Self {
         Token { name, secret: ClusterSecret::generate() }
     }
 
@@ -38,17 +35,17 @@ impl Token {
     pub fn parse(text: &[u8]) -> Option<Self> {
         let dot = text.iter().rposition(|byte| *byte == b'.')?;
         let name = str::from_utf8(&text[..dot]).ok().filter(|name| !name.is_empty())?;
-        Some(Token { name: TokenName(name.to_owned()), secret: digits(&text[dot + 1..])? })
+        Some(Token { name: name.to_owned(), secret: digits(&text[dot + 1..])? })
     }
 
     /// The text form, used on the wire and in files.
     pub(super) fn text(&self) -> Vec<u8> {
-        [self.name.0.as_bytes(), b".", self.secret.digits()].concat()
+        [self.name.as_bytes(), b".", self.secret.digits()].concat()
     }
 
     /// The digest that the cluster stores.
-    pub fn digest(&self) -> TokenDigest {
-        TokenDigest(blake3::derive_key(DIGEST_CONTEXT, self.secret.digits()))
+    pub fn digest(&self) -> [u8; 32] {
+        blake3::derive_key(DIGEST_CONTEXT, self.secret.digits())
     }
 
     /// The token in a file that only its owner can read.
@@ -73,7 +70,7 @@ mod tests {
     #[test]
     fn a_token_round_trips_through_its_file_and_is_never_displayed() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (path, token) = (folder.path().join("token"), Token::generate(TokenName("ops".to_owned())));
+        let (path, token) = (folder.path().join("token"), Token::generate("ops".to_owned()));
         token.write(&path).expect("written");
         let read = Token::read(&path).expect("read back");
         assert_eq!((&read.name, read.digest()), (&token.name, token.digest()));

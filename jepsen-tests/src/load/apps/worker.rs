@@ -113,11 +113,12 @@ async fn archive(ctx: Context, (input, round): (Input, u64)) -> Result {
 fn book(ctx: &Context, input: &Input, effect: Effect, (round, amount): (u64, u64)) -> Step<(PathBuf, Entry)> {
     let entry = Entry { effect, order: input.order.clone(), round, amount, key: String::new() };
     let booking = (input.ledger.clone(), entry);
-    let step = ctx.step_with(effect.name(), append, booking.clone()).arguments(&(round, amount));
+    let step = ctx.run_as(effect.name(), APPEND, booking.clone()).arguments(&(round, amount));
     // A rollback can settle an interrupted step only with a declared lookup. With a closure, the step stays in doubt.
     if input.varies { step.lookup(look_up) } else { step.unknown(move || look_up(booking.clone())) }
 }
 
+#[rekindle_sdk::step]
 async fn append((path, entry): (PathBuf, Entry)) -> Result<(PathBuf, Entry)> {
     let entry = Entry { key: idempotency_key()?, ..entry };
     ledger::append(&path, &entry)?;

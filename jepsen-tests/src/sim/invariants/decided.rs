@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use rekindle_model::effect::{Effect, HistoryWrite, Kind};
+use rekindle_model::session::offloaded::RecordId;
 use rekindle_node::{Content, LeaderTerm, LoggedEntry};
+use rekindle_state::codec::decode_entry;
+use rekindle_state::history::{is_record_key, record_key};
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
-use rekindle_statemachine::apps::events::Kind;
-use rekindle_statemachine::apps::offloading::{RecordId, is_record_key};
-use rekindle_statemachine::codec::decode_entry;
 
 use super::broken;
 use super::requests::Requests;
@@ -80,13 +80,14 @@ impl Decided {
             Content::Nodes(nodes) => self.machine.note_nodes(nodes.iter().copied()),
             Content::Command(bytes) => match decode_entry(bytes) {
                 Ok(entry) => {
-                    let open = |id: RecordId| id.open(&self.records[&id.key()]).expect("a record as it was written");
+                    let open =
+                        |id: RecordId| id.open(&self.records[&record_key(&id)]).expect("a record as it was written");
                     let records: Vec<_> = self.machine.records_for(&entry.command).into_iter().map(open).collect();
                     self.loads += records.len() as u64;
                     let applied = self.machine.apply_with(logged.index, &entry, records);
-                    self.records.extend(applied.app_effects.iter().filter_map(written_record));
+                    self.records.extend(applied.effects.iter().filter_map(written_record));
                     self.requests.check(&entry, &applied);
-                    self.log.changes.extend(applied.app_effects.iter().filter_map(|it| change(logged.index, it)));
+                    self.log.changes.extend(applied.effects.iter().filter_map(|it| change(logged.index, it)));
                 }
                 Err(error) => broken(NAME, format!("entry {} cannot be read: {error}", logged.index)),
             },
@@ -94,13 +95,13 @@ impl Decided {
     }
 }
 
-fn written_record(effect: &AppEffect) -> Option<(Vec<u8>, Vec<u8>)> {
-    let AppEffect::History(HistoryWrite::Put { key, value }) = effect else { return None };
+fn written_record(effect: &Effect) -> Option<(Vec<u8>, Vec<u8>)> {
+    let Effect::History(HistoryWrite::Put { key, value }) = effect else { return None };
     is_record_key(key).then(|| (key.clone(), value.clone()))
 }
 
-fn change(index: u64, effect: &AppEffect) -> Option<Change> {
-    let AppEffect::Event(event) = effect else { return None };
+fn change(index: u64, effect: &Effect) -> Option<Change> {
+    let Effect::Event(event) = effect else { return None };
     let deed = match event.kind {
         Kind::Started => ChangeKind::Started,
         Kind::Ended { .. } => ChangeKind::Cancelled,

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use rekindle_model::ids::RequestId;
+use rekindle_model::reply::{EntryReply, Rejection};
+use rekindle_state::entry::Entry;
 use rekindle_statemachine::Applied;
-use rekindle_statemachine::command::{Entry, Rejection, Reply};
-use rekindle_statemachine::ids::RequestId;
 
 use super::broken;
 
@@ -13,7 +14,7 @@ pub(crate) const NAME: &str = "requests";
 /// The replies given so far.
 #[derive(Default)]
 pub(crate) struct Requests {
-    given: BTreeMap<RequestId, Reply>,
+    given: BTreeMap<RequestId, EntryReply>,
     /// The number of duplicate requests.
     pub(crate) repeated: u64,
 }
@@ -23,13 +24,13 @@ impl Requests {
         let Some(request) = entry.request else { return };
         let Some(first) = self.given.get(&request) else {
             // A rejected app command changes nothing, so its reply is not cached and a retry is evaluated again.
-            if !matches!(applied.reply, Reply::Rejected(Rejection::App(_))) {
+            if !matches!(applied.reply, EntryReply::Rejected(Rejection::Refused(_))) {
                 self.given.insert(request, applied.reply.clone());
             }
             return;
         };
         self.repeated += 1;
-        if *first != applied.reply || !applied.effects.is_empty() || !applied.app_effects.is_empty() {
+        if *first != applied.reply || !applied.lease_effects.is_empty() || !applied.effects.is_empty() {
             let (command, again) = (&entry.command, &applied.reply);
             broken(NAME, format!("the same request returned {first:?}, then {again:?}: {command:?}"));
         }

@@ -19,7 +19,7 @@ pub(crate) fn check(at: usize, observer: &Observer, decided: &Decided, now: bool
     }
     if let Some((applied, digest)) = observer.digest()
         && applied == last
-        && digest != decided.machine.digest()
+        && digest != decided.machine.state().digest()
     {
         broken(NAME, format!("after entry {applied}, the state of n{} does not match its log", at + 1));
     }

@@ -1,4 +1,4 @@
-use rekindle_statemachine::features::Level;
+use rekindle_model::cluster::features::Level;
 
 use super::*;
 

@@ -16,18 +16,17 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 
-use super::Consensus;
 use super::entries::EntryEncoder;
 use super::group_commit::GroupCommitter;
 use super::reads::Reads;
 use super::settings::settings;
-use super::status;
+use super::{Consensus, status};
 use crate::admission::fair_queue::FairQueue;
 use crate::config::{Environment, NodeConfig, Timings};
 use crate::error::FailureCause;
+use crate::history::HistoryStore;
 use crate::raft::election_timer::run_election_timer;
 use crate::raft::heartbeat::beat;
-use crate::raft::history::HistoryStore;
 use crate::raft::network::Network;
 use crate::raft::peers::directory::Directory;
 use crate::raft::peers::reachability::Reachability;
@@ -133,7 +132,7 @@ pub(crate) async fn start(
         snapshots,
         history: history.clone(),
         erased: replica.erased(),
-        lacks_disk: replica.apps().lacks_disk.subscribe(),
+        lacks_disk: replica.notifications().lacks_disk.subscribe(),
         scrubbed: scrubbed_tx,
     };
     let failure = tokio::spawn(watch_for_failure(raft.clone(), writer, config.timings, hang_tx));

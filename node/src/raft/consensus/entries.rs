@@ -4,21 +4,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rekindle_model::cluster::features::{Feature, Level};
+use rekindle_model::command::Command;
+use rekindle_model::ids::{NodeId, RequestId};
+use rekindle_model::reply::EntryReply;
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::apps::command::AppCommand;
-use rekindle_statemachine::codec::{decode_entry, encode_entry};
-use rekindle_statemachine::command::{Command, Entry, Reply};
-use rekindle_statemachine::features::{Feature, Level};
-use rekindle_statemachine::ids::{NodeId, RequestId};
+use rekindle_state::codec::{decode_entry, encode_entry};
+use rekindle_state::entry::{Entry, EntryCommand};
 
+use crate::history::HistoryStore;
+use crate::history::lookups::{Hold, InFlight};
 use crate::raft::ENTRY_LIMIT;
-use crate::raft::history::HistoryStore;
-use crate::raft::history::lookups::{Hold, InFlight};
 use crate::raft::log_command::LogCommand;
 use crate::state::replica::Replica;
 
-type Commands = Vec<(Option<RequestId>, Command)>;
-type Answer = Result<Reply, RequestError>;
+type Commands = Vec<(Option<RequestId>, EntryCommand)>;
+type Answer = Result<EntryReply, RequestError>;
 
 /// The number of members of each batch among the entries of a proposal, by its position.
 #[derive(Default)]
@@ -28,7 +29,7 @@ impl Batches {
     /// One answer for each command of the entry at this position.
     pub(super) fn split(&self, position: usize, answer: Answer) -> Vec<Answer> {
         match answer {
-            Ok(Reply::Batch(replies)) => replies.into_iter().map(Ok).collect(),
+            Ok(EntryReply::Batch(replies)) => replies.into_iter().map(Ok).collect(),
             answer => vec![answer; self.0.get(&position).copied().unwrap_or(1)],
         }
     }
@@ -60,9 +61,9 @@ impl EntryEncoder {
             return Ok((commands, Batches::default()));
         }
         self.check_feature_level(&commands)?;
-        let joined = self.replica.state().join(commands);
-        let size = |(at, (_, command)): (usize, &(_, Command))| match command {
-            Command::Batch { members } => Some((at, members.len())),
+        let joined = self.replica.machine().join(commands);
+        let size = |(at, (_, command)): (usize, &(_, EntryCommand))| match command {
+            EntryCommand::Batch { members } => Some((at, members.len())),
             _ => None,
         };
         let batches = Batches(joined.iter().enumerate().filter_map(size).collect());
@@ -72,7 +73,7 @@ impl EntryEncoder {
     /// Encodes the commands with their lookups, which stay valid until the [`Hold`] is dropped.
     pub(super) fn encode(
         &self,
-        commands: Vec<(Option<RequestId>, Command)>,
+        commands: Vec<(Option<RequestId>, EntryCommand)>,
     ) -> Result<(Vec<LogCommand>, Option<Hold>), RequestError> {
         self.check_feature_level(&commands)?;
         let time = self.replica.entry_time();
@@ -89,7 +90,7 @@ impl EntryEncoder {
             let mut command = LogCommand::new(bytes.into());
             // A report was decoded when it arrived, so it has nothing that its encoding would drop. Other commands may have, and
             // this node must apply what its followers read.
-            if matches!(entry.command, Command::App(AppCommand::Report(_))) {
+            if matches!(entry.command, EntryCommand::Engine(Command::Report(_))) {
                 debug_assert_eq!(decode_entry(&command.bytes).as_ref(), Ok(&entry));
                 command.keep_decoded(entry);
             }
@@ -99,10 +100,10 @@ impl EntryEncoder {
     }
 
     /// Rejects commands above the cluster's feature level, because some nodes may be unable to read them.
-    fn check_feature_level(&self, commands: &[(Option<RequestId>, Command)]) -> Result<(), RequestError> {
+    fn check_feature_level(&self, commands: &[(Option<RequestId>, EntryCommand)]) -> Result<(), RequestError> {
         let mut needs = commands.iter().filter_map(|(_, command)| command.needs()).map(Feature::since);
         let Some(first) = needs.next() else { return Ok(()) };
-        let (needed, in_force) = (needs.fold(first, Level::max), self.replica.state().level());
+        let (needed, in_force) = (needs.fold(first, Level::max), self.replica.machine().state().level());
         if needed <= in_force {
             return Ok(());
         }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use openraft::errors::ForwardToLeader;
+use rekindle_model::ids::NodeId;
 use rekindle_proto::status::{LeaderHint, RequestError};
-use rekindle_statemachine::ids::NodeId;
 
 use crate::raft::types::TypeConfig;
 

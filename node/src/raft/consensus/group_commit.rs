@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use futures::StreamExt;
+use rekindle_model::reply::EntryReply;
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::command::Reply;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
@@ -29,7 +29,7 @@ const LINGER: Duration = Duration::from_millis(10);
 /// How many times to yield to other tasks before closing a group.
 const MAX_YIELDS: usize = 4;
 
-type Answer = Result<Reply, RequestError>;
+type Answer = Result<EntryReply, RequestError>;
 type ReplySender = oneshot::Sender<Vec<Answer>>;
 type GroupRequest = (Vec<LogCommand>, ReplySender);
 

@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{EntryPayload, ServerState};
-use rekindle_statemachine::ids::NodeId;
+use rekindle_model::ids::NodeId;
 
 use super::Consensus;
 use crate::raft::types::LogEntry;

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
+use rekindle_model::ids::NodeId;
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::ids::NodeId;
 use tokio::time::timeout;
 
 use super::Consensus;

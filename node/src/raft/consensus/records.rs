@@ -3,11 +3,11 @@
 //! A node cannot apply an entry without its records. So the leader first marks a record that no node has as lost, which pauses its session.
 
 use futures::TryStreamExt;
+use rekindle_model::command::Command;
+use rekindle_model::ids::RequestId;
+use rekindle_model::session::offloaded::{RecordId, SessionRecord};
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::apps::command::AppCommand;
-use rekindle_statemachine::apps::offloading::{RecordId, SessionRecord};
-use rekindle_statemachine::command::Command;
-use rekindle_statemachine::ids::RequestId;
+use rekindle_state::entry::EntryCommand;
 
 use super::Consensus;
 use super::submission::Submission;
@@ -22,11 +22,14 @@ impl Consensus {
         self.records.read(id).await.ok().map(|(record, _)| record)
     }
 
-    pub(super) async fn check_records(&self, commands: &[(Option<RequestId>, Command)]) -> Result<(), RequestError> {
+    pub(super) async fn check_records(
+        &self,
+        commands: &[(Option<RequestId>, EntryCommand)],
+    ) -> Result<(), RequestError> {
         let (needed, lost): (Vec<_>, Vec<_>) = {
-            let state = self.replica.state();
-            let needed = commands.iter().flat_map(|(_, command)| state.records_for(command)).collect();
-            (needed, commands.iter().flat_map(|(_, command)| state.lost_records_for(command)).collect())
+            let machine = self.replica.machine();
+            let needed = commands.iter().flat_map(|(_, command)| machine.records_for(command)).collect();
+            (needed, commands.iter().flat_map(|(_, command)| machine.lost_records_for(command)).collect())
         };
         for (records, are_marked) in [(needed, false), (lost, true)] {
             if !records.is_empty() {
@@ -39,7 +42,7 @@ impl Consensus {
 
     /// Checks the records of all offloaded sessions, and replaces this node's damaged copies.
     pub(crate) async fn check_all_records(&self) -> Result<(), RequestError> {
-        let apps = self.replica.state().apps().clone();
+        let apps = self.replica.machine().state().apps().clone();
         self.mark_records(run_blocking(move || apps.records().collect()), false).await
     }
 
@@ -50,7 +53,7 @@ impl Consensus {
         for (record, is_intact) in records.into_iter().zip(intact) {
             let is_lost = !is_intact && self.records.fetch(record).await.is_err();
             if is_lost != are_marked {
-                let command = Command::App(AppCommand::MarkRecord { record, is_lost });
+                let command = EntryCommand::Engine(Command::MarkRecord { record, is_lost });
                 let (entries, _hold) = self.encoder.encode(vec![(None, command)])?;
                 Submission::begin(self.raft.clone(), entries).await?.answers().try_next().await?;
             }

@@ -115,7 +115,7 @@ pub(crate) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
 mod tests {
     use std::collections::BTreeMap;
 
-    use rekindle_statemachine::ids::NodeId;
+    use rekindle_model::ids::NodeId;
 
     use super::*;
     use crate::config::Timings;

@@ -7,8 +7,8 @@ use futures::future::join;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, Instant as _, ServerState};
+use rekindle_model::ids::NodeId;
 use rekindle_proto::status::LeaderHint;
-use rekindle_statemachine::ids::NodeId;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

@@ -10,22 +10,21 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use futures::stream::BoxStream;
-use futures::{Stream, StreamExt, stream};
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt};
 use openraft::LinearizerOption;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::{WriteOption, WriteResult};
+use rekindle_model::reply::{EntryReply, Refusal, Rejection};
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::apps::command::Refusal;
-use rekindle_statemachine::command::{Rejection, Reply};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::errors::{QUORUM_TIMEOUT, not_leader, stopping};
 use crate::raft::log_command::LogCommand;
 use crate::raft::types::{Raft, TypeConfig};
 
-const STALE_LOOKUP: Reply = Reply::Rejected(Rejection::App(Refusal::StaleLookup));
+const STALE_LOOKUP: EntryReply = EntryReply::Rejected(Rejection::Refused(Refusal::StaleLookup));
 
 /// A batch of submitted entries.
 pub(crate) struct Submission {
@@ -47,11 +46,11 @@ impl Submission {
     }
 
     /// The results, in the same order, each when its entry is applied.
-    pub(crate) fn answers(self) -> impl Stream<Item = Result<Reply, RequestError>> + Send + Unpin + use<> {
+    pub(crate) fn answers(self) -> impl Stream<Item = Result<EntryReply, RequestError>> + Send + Unpin + use<> {
         stream::unfold(self, async |mut submission| Some((submission.next().await?, submission))).fuse().boxed()
     }
 
-    async fn next(&mut self) -> Option<Result<Reply, RequestError>> {
+    async fn next(&mut self) -> Option<Result<EntryReply, RequestError>> {
         loop {
             self.entries.front()?;
             if self.given_up {

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Encoded;
 use crate::raft::log_command::LogCommand;
-use crate::raft::types::{EntryBytes, LogEntry, LogId, Members, Membership, SnapshotMeta, TypeConfig, Vote};
+use crate::raft::types::{LogEntry, LogId, Members, Membership, SnapshotMeta, TypeConfig, Vote};
+use crate::storage::entry_bytes::EntryBytes;
 
 type LeaderId = LeaderIdOf<TypeConfig>;
 

@@ -19,9 +19,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::{Error, Peer, TargetStamp};
+use crate::history::catch_up::Position;
+use crate::history::fragments;
 use crate::raft::SNAPSHOT_HEADER;
-use crate::raft::history::catch_up::Position;
-use crate::raft::history::fragments;
 use crate::raft::store::snapshot_receiver::{Header, transfer_timeout};
 use crate::raft::store::snapshots::Data;
 use crate::raft::types::{Snapshot, TypeConfig, Vote};

@@ -17,7 +17,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteResponse,
 };
-use rekindle_statemachine::codec::DecodeError;
+use rekindle_model::encoding::bytes::DecodeError;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::Status;

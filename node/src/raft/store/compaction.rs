@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rekindle_statemachine::apps::Apps;
-use rekindle_statemachine::ids::Generation;
+use rekindle_model::ids::Generation;
+use rekindle_state::tables::Apps;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

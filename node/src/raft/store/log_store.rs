@@ -28,6 +28,7 @@ use crate::raft::types::{LogEntry, LogId, TypeConfig, Vote};
 use crate::runtime::lock;
 use crate::runtime::mutants::Mutant;
 use crate::runtime::threads::run_blocking;
+use crate::storage::corrupt;
 use crate::storage::free_space::Space;
 use crate::storage::writer::Writer;
 use crate::storage::{Disk, Durability, Op, Table};
@@ -488,8 +489,4 @@ fn decode_entry(key: &[u8], value: &[u8]) -> io::Result<LogEntry> {
         return Err(corrupt(format!("the log has entry {} under another index", entry.log_id.index)));
     }
     Ok(entry)
-}
-
-pub(crate) fn corrupt(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, error)
 }

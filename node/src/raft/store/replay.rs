@@ -5,18 +5,17 @@ use std::io;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
+use rekindle_model::cluster::features::Level;
+use rekindle_model::ids::NodeId;
+use rekindle_state::entry::Entry;
+use rekindle_state::history::record_key;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::command::Entry;
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::NodeId;
 
 use super::level_check::SupportedLevel;
-use super::log_store::{self, corrupt};
-use super::snapshots;
-use crate::raft::types::Membership;
-use crate::raft::types::endpoints;
+use super::{log_store, snapshots};
+use crate::raft::types::{Membership, endpoints};
 use crate::state::history_buffer::{HistoryBuffer, TABLE, on_disk};
-use crate::storage::{Disk, Op};
+use crate::storage::{Disk, Op, corrupt};
 
 pub(crate) struct Replayed {
     pub(crate) state: StateMachine,
@@ -39,12 +38,12 @@ pub(crate) fn apply_offline(
 ) -> io::Result<()> {
     let mut records = Vec::new();
     for id in state.records_for(&entry.command) {
-        let stored =
-            history.get_or(&id.key(), || disk.get(TABLE, &on_disk(&id.key())).map(|it| it.map(Bytes::from)))?;
+        let stored = history
+            .get_or(&record_key(&id), || disk.get(TABLE, &on_disk(&record_key(&id))).map(|it| it.map(Bytes::from)))?;
         let damaged = || corrupt(format!("the record of offloaded session {} is damaged", id.session));
         records.push(stored.and_then(|stored| id.open(&stored)).ok_or_else(damaged)?);
     }
-    history.push_effects(index, state.apply_with(index, entry, records).app_effects);
+    history.push_effects(index, state.apply_with(index, entry, records).effects);
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use std::io;
 use bytes::Bytes;
 use openraft::vote::RaftLeaderIdExt;
 use openraft::{BasicNode, RaftTypeConfig};
-use rekindle_statemachine::ids::NodeId;
+use rekindle_model::ids::NodeId;
 
 use super::{log_store, snapshots};
 use crate::raft::types::{LogId, Members, Membership, SnapshotMeta, TypeConfig, Vote};

@@ -1,7 +1,7 @@
 //! Removes erased values from this node's files, and all deleted ones once its disk lacks the space for new sessions.
 //!
 //! An erasure only deletes records. Their values stay in the log, in the last snapshot and in the database's older files, so each node takes
-//! a snapshot, purges its log and rewrites the files that may have [such values](crate::raft::history::residue).
+//! a snapshot, purges its log and rewrites the files that may have [such values](crate::history::residue).
 //!
 //! Invariant: the stored mark advances only after all of that, so a node that was killed or absent repeats or begins it when it starts.
 
@@ -14,14 +14,14 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::log_store::{self, corrupt};
+use super::log_store;
 use super::snapshots::Snapshots;
-use crate::raft::history::HistoryStore;
+use crate::history::HistoryStore;
 use crate::raft::types::Raft;
 use crate::runtime::threads::offload;
 use crate::storage::free_space::Space;
 use crate::storage::writer::Writer;
-use crate::storage::{Disk, Op, Span, Table};
+use crate::storage::{Disk, Op, Span, Table, corrupt};
 
 const SCRUBBED_KEY: &[u8] = b"scrubbed";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

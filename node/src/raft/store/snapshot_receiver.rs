@@ -220,10 +220,10 @@ impl SnapshotReceiver {
             timeout(transfer_timeout(self.transfer_timeout, header.bytes), self.gather(header, first, chunks)).await;
         let file = gathered.map_err(|_| Status::deadline_exceeded("the snapshot did not arrive in time"))??;
         let (announced, supported) = (header.clone(), self.supported);
-        let (data, state) =
+        let (data, machine) =
             offload(move || check(&announced, &file, supported)).await.map_err(|error| task_failed(&error))??;
-        let needs_history = state.apps().history().is_indexed_in_store();
-        self.received.put(header.meta.last_log_id.map(|last| (last, state)));
+        let needs_history = machine.state().apps().history().is_indexed_in_store();
+        self.received.put(header.meta.last_log_id.map(|last| (last, machine)));
         Ok(VerifiedSnapshot { data, needs_history, received: self.received.clone(), _turn: turn })
     }
 

@@ -15,12 +15,11 @@ use rekindle_proto::payload::Format;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use super::log_store::corrupt;
 use crate::raft::encoding;
 use crate::raft::types::{LogId, Snapshot, SnapshotMeta};
 use crate::runtime::threads::{free_in_background, run_low_priority};
 use crate::storage::writer::{Writer, or_exit};
-use crate::storage::{Disk, Op, Span, Table};
+use crate::storage::{Disk, Op, Span, Table, corrupt};
 
 const CURRENT_KEY: &[u8] = b"snapshot";
 const CHUNK_BYTES: usize = 256 << 10;

@@ -15,27 +15,29 @@ use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use rekindle_statemachine::State;
-use rekindle_statemachine::apps::command::HistoryWrite;
-use rekindle_statemachine::apps::offloading::RecordId;
-use rekindle_statemachine::codec::DecodeError;
-use rekindle_statemachine::command::{Entry, Reply};
-use rekindle_statemachine::features::Feature;
+use rekindle_model::cluster::features::Feature;
+use rekindle_model::effect::HistoryWrite;
+use rekindle_model::encoding::bytes::DecodeError;
+use rekindle_model::reply::EntryReply;
+use rekindle_model::session::offloaded::RecordId;
+use rekindle_state::State;
+use rekindle_state::entry::Entry;
+use rekindle_state::history::record_key;
 use tokio::time::Instant;
 
 use super::compaction::Compactor;
 use super::level_check::SupportedLevel;
-use super::log_store::{LogStore, corrupt};
+use super::log_store::LogStore;
 use super::snapshot_receiver::Received;
 use super::snapshots::{Data, Snapshots};
-use crate::raft::history::HistoryStore;
+use crate::history::HistoryStore;
 use crate::raft::log_command::LogCommand;
 use crate::raft::records::Records;
-use crate::raft::types::endpoints;
-use crate::raft::types::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig};
+use crate::raft::types::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig, endpoints};
 use crate::runtime::threads::{TimeSlice, run_blocking, run_blocking_if_large};
 use crate::state::capacity::snapshot_space;
 use crate::state::replica::Replica;
+use crate::storage::corrupt;
 
 /// The size of the entries that a restart reads at a time.
 const REPLAY_BATCH_BYTES: usize = 1 << 20;
@@ -103,8 +105,8 @@ impl StateStore {
     fn must_replace_snapshot(&self) -> bool {
         let last = || self.snapshots.current().ok().flatten().and_then(|snapshot| snapshot.meta.last_log_id);
         let ends_before = |index| index > 0 && last().is_none_or(|last| last.index < index);
-        let erased = self.replica.state().apps().history().last_erasure();
-        let needed = snapshot_space(self.replica.state().app_index().bytes());
+        let erased = self.replica.machine().state().apps().history().last_erasure();
+        let needed = snapshot_space(self.replica.machine().index().bytes());
         (ends_before(erased) && self.snapshots.size().is_ok_and(|size| self.compactor.has_space_for(size)))
             || (ends_before(self.snapshots.requested()) && self.compactor.has_just_enough(needed))
     }
@@ -151,13 +153,13 @@ impl StateStore {
     }
 
     /// Returns `None` if it has stopped before the entry.
-    async fn apply_one(&mut self, entry: LogEntry, on_missing: OnMissingRecord) -> io::Result<Option<Reply>> {
+    async fn apply_one(&mut self, entry: LogEntry, on_missing: OnMissingRecord) -> io::Result<Option<EntryReply>> {
         let log_id = entry.log_id();
         self.compactor.count(if let EntryPayload::Normal(it) = &entry.payload { it.bytes.len() } else { 0 });
         let reply = match entry.payload {
             EntryPayload::Blank => {
                 self.replica.pass(log_id.index);
-                Reply::Done
+                EntryReply::Done
             }
             EntryPayload::Normal(command) => match self.apply_command(log_id.index, &command, on_missing).await? {
                 Some(reply) => reply,
@@ -166,7 +168,7 @@ impl StateStore {
             EntryPayload::Membership(membership) => {
                 self.membership = Membership::new(Some(log_id), membership);
                 self.replica.name_nodes(log_id.index, endpoints(&self.membership));
-                Reply::Done
+                EntryReply::Done
             }
         };
         self.last_applied = Some(log_id);
@@ -178,9 +180,9 @@ impl StateStore {
         index: u64,
         command: &LogCommand,
         on_missing: OnMissingRecord,
-    ) -> io::Result<Option<Reply>> {
+    ) -> io::Result<Option<EntryReply>> {
         let entry = run_blocking_if_large(command.bytes.len(), || self.decoded(command))?;
-        let needed = self.replica.state().records_for(&entry.command);
+        let needed = self.replica.machine().records_for(&entry.command);
         let mut records = Vec::new();
         for id in &needed {
             let found = match on_missing {
@@ -188,7 +190,7 @@ impl StateStore {
                 OnMissingRecord::Stop => self.records.read_own(*id),
             };
             let Some((record, bytes)) = found else { return Ok(None) };
-            let is_chunked = self.replica.state().level().has(Feature::IncrementalStorage);
+            let is_chunked = self.replica.machine().state().level().has(Feature::IncrementalStorage);
             self.compactor.count_loaded(id.session, bytes, is_chunked);
             records.push(record);
         }
@@ -201,8 +203,8 @@ impl StateStore {
     fn delete_transient_records(&self, index: u64, loaded: &[RecordId]) {
         let Some(snapshot_index) = self.compactor.overdue_since() else { return };
         for record in loaded {
-            if self.replica.state().apps().is_transient_record(snapshot_index, *record) {
-                self.replica.apps().history.push(index, HistoryWrite::Delete { key: record.key() });
+            if self.replica.machine().state().apps().is_transient_record(snapshot_index, *record) {
+                self.replica.notifications().history.push(index, HistoryWrite::Delete { key: record_key(record) });
             }
         }
     }
@@ -235,7 +237,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<PendingSnapshot> {
-        self.compactor.count_ended(self.replica.state().apps());
+        self.compactor.count_ended(self.replica.machine().state().apps());
         // A failure to read the size stops the node.
         let is_wanted = force || self.compactor.is_due(|| self.snapshots.size().ok()) || self.must_replace_snapshot();
         if is_wanted { Some(self.get_snapshot_builder().await) } else { None }
@@ -246,7 +248,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         drop(self.history.flush().await);
         let index = self.last_applied.map_or(0, |last| last.index);
         self.compactor.begin(index, self.snapshots.size().unwrap_or(u64::MAX), Instant::now());
-        let view = self.replica.state().view();
+        let view = self.replica.machine().state().clone();
         let meta = SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
         PendingSnapshot { snapshots: self.snapshots.clone(), history: self.history.clone(), meta, view: Some(view) }
     }
@@ -255,13 +257,13 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         let data =
             run_blocking(|| data.read())?.ok_or_else(|| io::Error::other("the snapshot to install was replaced"))?;
         // A snapshot received over the network has been decoded already; one from disk has not.
-        let state = match self.received.take(meta.last_log_id.as_ref()) {
-            Some(state) => state,
+        let machine = match self.received.take(meta.last_log_id.as_ref()) {
+            Some(machine) => machine,
             None => run_blocking_if_large(data.len(), || self.supported.state(&data))
                 .map_err(|error| self.unreadable(error))?,
         };
         self.history.flush().await?;
-        if !state.level().has(Feature::IncrementalStorage) {
+        if !machine.state().level().has(Feature::IncrementalStorage) {
             self.history.assume_residue_everywhere().await?;
         }
         self.snapshots.store(meta, move |take| take(&data)).await?;
@@ -271,8 +273,8 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         let index = meta.last_log_id.map_or(0, |last| last.index);
         self.compactor.start_at(index, Instant::now());
         // Only an erasure justifies delaying the node's start. Otherwise its next snapshot sweeps the records.
-        let erased = (state.apps().history().last_erasure() > 0).then(|| state.apps().clone());
-        self.replica.install(index, state, named_at, endpoints(&self.membership));
+        let erased = (machine.state().apps().history().last_erasure() > 0).then(|| machine.state().apps().clone());
+        self.replica.install(index, machine, named_at, endpoints(&self.membership));
         self.history.flush().await?;
         if let Some(apps) = erased { self.history.sweep(apps, index, ready(Ok(()))).await } else { Ok(()) }
     }

@@ -12,8 +12,8 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::testing::{blank_ent, log_id, membership_ent};
+use rekindle_model::ids::NodeId;
 use rekindle_proto::payload::Format;
-use rekindle_statemachine::ids::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -8,14 +8,14 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::testing::{blank_ent, log_id};
 use openraft::{RaftLogReader, StorageError};
+use rekindle_model::cluster::features::Level;
+use rekindle_model::ids::NodeId;
 use rekindle_net::secret::Credential;
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::NodeId;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
 use crate::config::{Compaction, Environment, Timings};
-use crate::raft::history::HistoryStore;
+use crate::history::HistoryStore;
 use crate::raft::network::Network;
 use crate::raft::peers::directory::Directory;
 use crate::raft::records::Records;

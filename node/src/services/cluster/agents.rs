@@ -11,22 +11,23 @@ pub(crate) mod exit;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::BoxStream;
-use futures::{StreamExt, stream};
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
+use rekindle_model::cluster::access::TokenDigest;
+use rekindle_model::cluster::agents::Agent;
+use rekindle_model::cluster::leases::Duty;
+use rekindle_model::cluster::traits::AgentProfile;
+use rekindle_model::ids::{AgentId, AgentInstance, StoreId};
+use rekindle_model::reply::{EntryReply, Rejection};
 use rekindle_net::log_throttle::LogThrottle;
 use rekindle_net::secret::same;
 use rekindle_os::load::Load;
 use rekindle_proto::status::RequestError;
-use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as FromAgent;
-use rekindle_proto::v1::agents_server;
 use rekindle_proto::v1::node_message::Kind as FromNode;
+use rekindle_proto::v1::{self, agents_server};
+use rekindle_state::entry::EntryCommand;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::access::TokenDigest;
-use rekindle_statemachine::agents::Agent;
-use rekindle_statemachine::command::{Command, Duty, Rejection, Reply};
-use rekindle_statemachine::ids::{AgentId, AgentInstance, StoreId};
-use rekindle_statemachine::traits::AgentProfile;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -124,11 +125,11 @@ impl AgentsService {
         }
         self.consensus.await_served_level().await?;
         self.levels.admit_agent(&agent, instance, level_from_wire(hello.highest_level))?;
-        self.leases.learn(self.replica.state().lease_ttl_ms());
+        self.leases.learn(self.replica.machine().lease_ttl_ms());
         self.may_hold(&agent, instance, token)?;
         let capacity = Some(hello.capacity).filter(|capacity| *capacity > 0);
         let traits = AgentProfile { labels: hello.labels.into_iter().collect(), capacity };
-        let register = Command::RegisterAgent {
+        let register = EntryCommand::RegisterAgent {
             agent: agent.clone(),
             instance,
             address: hello.address,
@@ -168,8 +169,8 @@ impl AgentsService {
 
     /// The agent process that took over the lease from the instance `held`, if any.
     fn successor(&self, agent: &AgentId, [instance, held]: [AgentInstance; 2]) -> Option<Agent> {
-        let state = self.replica.state();
-        let holder = state.agent(agent).filter(|_| held != AgentInstance::NONE)?;
+        let state = self.replica.machine();
+        let holder = state.state().agent(agent).filter(|_| held != AgentInstance::NONE)?;
         (holder.instance != instance && holder.instance != held).then(|| holder.clone())
     }
 
@@ -182,9 +183,9 @@ impl AgentsService {
         token: Option<TokenDigest>,
     ) -> Result<(), RequestError> {
         let (known, shown) = {
-            let state = self.replica.state();
-            let Some(known) = state.agent(agent).cloned() else { return Ok(()) };
-            (known, state.agent_token(agent).copied())
+            let machine = self.replica.machine();
+            let Some(known) = machine.state().agent(agent).cloned() else { return Ok(()) };
+            (known, machine.agent_token(agent).copied())
         };
         let holder = (agent.clone(), known.instance);
         let own = match shown {
@@ -211,21 +212,21 @@ impl AgentsService {
         &self,
         agent: &AgentId,
         instance: AgentInstance,
-        register: Command,
+        register: EntryCommand,
         token: Option<TokenDigest>,
     ) -> Result<(), RequestError> {
         let mut commands = Vec::new();
         {
-            let state = self.replica.state();
-            if let Command::RegisterAgent { address, traits, .. } = &register {
-                state.admits(agent, instance, address, traits)?;
+            let machine = self.replica.machine();
+            if let EntryCommand::RegisterAgent { address, traits, .. } = &register {
+                machine.admits(agent, instance, address, traits)?;
             }
-            let holds = state.agent(agent).is_some_and(|known| known.instance == instance);
+            let holds = machine.state().agent(agent).is_some_and(|known| known.instance == instance);
             if !holds {
                 commands.push((None, register));
             }
-            if let Some(token) = token.filter(|token| !holds || state.agent_token(agent) != Some(token)) {
-                commands.push((None, Command::RecordAgentToken { agent: agent.clone(), instance, token }));
+            if let Some(token) = token.filter(|token| !holds || machine.agent_token(agent) != Some(token)) {
+                commands.push((None, EntryCommand::RecordAgentToken { agent: agent.clone(), instance, token }));
             }
         }
         if !commands.is_empty() {
@@ -233,8 +234,8 @@ impl AgentsService {
             while let Some(answer) = answers.next().await {
                 match answer? {
                     // The agent has no lease yet, which is reported later.
-                    Reply::Rejected(Rejection::UnknownAgent(_)) => {}
-                    Reply::Rejected(rejection) => return Err(rejection.into()),
+                    EntryReply::Rejected(Rejection::UnknownAgent(_)) => {}
+                    EntryReply::Rejected(rejection) => return Err(rejection.into()),
                     _ => {}
                 }
             }
@@ -250,19 +251,19 @@ impl AgentsService {
     }
 
     fn holds_lease(&self, agent: &AgentId, instance: AgentInstance) -> bool {
-        self.replica.state().agent(agent).is_some_and(|known| known.instance == instance)
+        self.replica.machine().state().agent(agent).is_some_and(|known| known.instance == instance)
     }
 
     /// Grants the lease. Holds the state lock, so that no later dismissal or change of duty is missed.
     fn open(&self, holder: &Holder, sender: &AgentSender) -> Result<(), RequestError> {
         let (agent, instance) = holder;
-        let state = self.replica.state();
-        if state.agent(agent).is_none_or(|known| known.instance != *instance) {
+        let state = self.replica.machine();
+        if state.state().agent(agent).is_none_or(|known| known.instance != *instance) {
             return Err(Rejection::UnknownAgent(agent.clone()).into());
         }
         let cluster = self.participation.affiliation().identity().map_or_default(ClusterIdentity::to_wire);
         sender.grant(v1::Granted { cluster, ..self.grant(&state, holder) });
-        if state.duty(agent) == Duty::Draining {
+        if state.state().duty(agent) == Duty::Draining {
             sender.assign(Duty::Draining);
         }
         self.hub.attach(agent, sender);
@@ -270,12 +271,12 @@ impl AgentsService {
     }
 
     /// The fields that every grant has.
-    fn grant(&self, state: &StateMachine, holder: &Holder) -> v1::Granted {
+    fn grant(&self, machine: &StateMachine, holder: &Holder) -> v1::Granted {
         v1::Granted {
             ttl_ms: millis(self.leases.ttl()),
             node_id: self.consensus.id().0,
             members: self.consensus.member_endpoints(),
-            agent_keys: keys::of_agents(state, &self.leases, holder),
+            agent_keys: keys::of_agents(machine, &self.leases, holder),
             ..v1::Granted::default()
         }
     }

@@ -10,9 +10,9 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use tonic::{Request, Response, Status};
 
-use super::history::unreadable;
-use super::{ClusterService, stopping};
+use super::ClusterService;
 use crate::backup::file::{FileWriter, Header};
+use crate::leader::handle::{stopping, unreadable};
 
 type Pieces = BoxStream<'static, Result<v1::SavedPiece, Status>>;
 
@@ -31,9 +31,9 @@ pub(crate) async fn save(
         let message = "the cluster is encrypted, and this backup would not be\nhint: pass --key-file or --key-command";
         return Err(RequestError::Unfit { reason: "NO_KEY", message: message.to_owned() }.into());
     }
-    service.before_reading(false).await?;
+    service.handle.before_reading(false).await?;
     let pieces = pieces(service, if streamed { LOOKAHEAD_BYTES } else { LEGACY_LOOKAHEAD_BYTES })?;
-    Ok(Response::new(pieces.take_until(service.stop.clone().cancelled_owned()).boxed()))
+    Ok(Response::new(pieces.take_until(service.handle.stop.clone().cancelled_owned()).boxed()))
 }
 
 /// Streams a backup of the current state. The history is read as fast as the client receives it, and entries are applied meanwhile.
@@ -41,16 +41,21 @@ fn pieces(
     service: &ClusterService,
     lookahead_bytes: usize,
 ) -> Result<impl Stream<Item = Result<v1::SavedPiece, Status>> + Send + use<>, Status> {
-    let history = service.consensus.history();
-    let (view, pages, index) =
-        service.replica.with_state(|state, index| (state.view(), history.frozen_pages(state.apps().clone()), index));
-    let header = Header::new(service.cluster.clone(), service.members.participation.affiliation().identity(), index);
+    let history = service.handle.consensus.history();
+    let (view, pages, index) = service.handle.replica.with_machine(|machine, index| {
+        (machine.state().clone(), history.frozen_pages(machine.state().apps().clone()), index)
+    });
+    let header = Header::new(
+        service.handle.cluster.clone(),
+        service.handle.members.participation.affiliation().identity(),
+        index,
+    );
     let pages = pages.map_err(unreadable)?;
     let start = (FileWriter::new(header, view, pages, lookahead_bytes), service.clone());
     let parts = stream::try_unfold(start, |(mut writer, service)| async move {
         let (parts, writer) = service.saving.work(move || (writer.next_parts(), writer)).await.ok_or_else(stopping)?;
         if parts.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-            service.consensus.check_all_records().await?;
+            service.handle.consensus.check_all_records().await?;
         }
         let parts = parts.map_err(unreadable)?;
         Ok::<_, Status>((!parts.is_empty()).then_some((parts, (writer, service))))

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rekindle_model::cluster::features::Level;
+use rekindle_model::ids::NodeId;
 use rekindle_proto::v1;
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::NodeId;
 use tonic::{Request, Response, Status};
 
 use crate::membership::bootstrap::list;
@@ -85,7 +85,7 @@ impl IdentityService {
             last_node: named.as_ref().map_or(0, |nodes| nodes.last.0),
             term: Some(self.consensus.term()),
             acknowledged: self.acknowledged(),
-            level: self.replica.state().level().0,
+            level: self.replica.machine().state().level().0,
             highest_level: self.highest_level.0,
             wall_clock_ms: Some(self.replica.clock().now().0),
             scrubbed: self.consensus.scrubbed(),

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use rekindle_model::cluster::features::Level;
+use rekindle_model::ids::{AgentId, NodeId};
 use rekindle_net::encryption::{self, NO_KEY};
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{AgentId, NodeId};
 use tokio::time::sleep;
 
 use super::observer::Observed;
@@ -89,7 +89,7 @@ pub(crate) async fn warn_if_upgrading(node: Arc<Observed>) {
     while node.consensus.ready().is_err() || !is_caught_up() {
         sleep(READY_POLL_INTERVAL).await;
     }
-    let level = node.replica.state().level();
+    let level = node.replica.machine().state().level();
     if level < Level::HIGHEST {
         tracing::warn!(
             "this node is now encrypted, although its upgrade can still be rolled back (the feature level is {level}): it cannot \
@@ -142,11 +142,11 @@ pub(super) fn mismatch(processes: &[ProcessKey]) -> Option<(String, &'static str
 }
 
 /// The fingerprints that an agent needs in order to rewrap the blob store's keys; none if it does not encrypt.
-pub(super) fn of_agents(state: &StateMachine, leases: &Leases, asking: &Holder) -> Vec<String> {
+pub(super) fn of_agents(machine: &StateMachine, leases: &Leases, asking: &Holder) -> Vec<String> {
     if ["", NO_KEY].contains(&leases.key(asking).fingerprint.as_str()) {
         return Vec::new();
     }
-    let keys = state.agents().map(|agent| leases.key(&(agent.id.clone(), agent.instance)).fingerprint);
+    let keys = machine.state().agents().map(|agent| leases.key(&(agent.id.clone(), agent.instance)).fingerprint);
     keys.collect::<BTreeSet<_>>().into_iter().collect()
 }
 

@@ -2,29 +2,28 @@
 //!
 //! Invariant: an observer holds only a weak reference, because a stopping node waits until its log is released.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::{fmt, io};
 
 use futures::{Stream, StreamExt, stream};
+use rekindle_model::cluster::access::Access;
+use rekindle_model::effect::Kind;
 use rekindle_proto::v1;
-use rekindle_statemachine::access::Access;
-use rekindle_statemachine::apps::events::Kind;
 use tokio::time::Instant;
 
 use super::keys::{self, PeerKeys};
 use super::replication::ReplicationWatch;
 use super::verdict::{self, CommitWatch};
+use crate::leader::queries::search::open_steps_by_app;
+use crate::leader::workers::awaited;
+use crate::leader::workers::status::apps_without_workers;
 use crate::leases::Leases;
 use crate::raft::consensus::Consensus;
 use crate::raft::consensus::inspection::{LoggedEntry, RaftStatus};
-use crate::services::apps::sessions::search::open_steps_by_app;
-use crate::services::apps::workers::awaited;
-use crate::services::apps::workers::status::apps_without_workers;
-use crate::state::app_metrics::retry_candidates;
 use crate::state::capacity::Capacity;
 use crate::state::journal::{Compacted, IndexedEvent};
+use crate::state::metrics::apps::retry_candidates;
 use crate::state::metrics::{AppFigures, GaugeValues};
 use crate::state::replica::Replica;
 
@@ -109,15 +108,15 @@ impl Observer {
         // These metrics are also updated while entries are applied.
         let (now, of_sessions) = (replica.now(), replica.metrics().sessions());
         let leads = consensus.leading().is_ok();
-        let stranded = if leads { replica.apps().rollouts.stranded_by_app() } else { <_>::default() };
-        let outdated = if leads { replica.apps().rollouts.outdated_services() } else { <_>::default() };
+        let stranded = if leads { replica.notifications().rollouts.stranded_by_app() } else { <_>::default() };
+        let outdated = if leads { replica.notifications().rollouts.outdated_services() } else { <_>::default() };
         replica.metrics().apps().observe_services(outdated);
         replica.metrics().apps().observe_awaited(if leads { awaited::count(replica) } else { <_>::default() });
         let unserved = if leads { apps_without_workers(replica) } else { <_>::default() };
-        let (applied, view, apps, active) = replica.with_state(|state, applied| {
-            of_sessions.observe(state, now);
-            replica.metrics().apps().observe(state, &stranded, &unserved);
-            (applied, state.view(), AppFigures::of(state, capacity), retry_candidates(state))
+        let (applied, view, apps, active) = replica.with_machine(|machine, applied| {
+            of_sessions.observe(machine, now);
+            replica.metrics().apps().observe(machine, &stranded, &unserved);
+            (applied, machine.state().clone(), AppFigures::of(machine, capacity), retry_candidates(machine))
         });
         replica.metrics().apps().observe_retries(view.apps(), &active, now);
         // A node that cannot read its history reports that itself.
@@ -173,7 +172,7 @@ impl Observer {
     /// The last applied index and the digest of the state at it; `None` once the node has stopped.
     pub fn digest(&self) -> Option<(u64, [u8; 32])> {
         let observed = self.0.upgrade()?;
-        Some(observed.replica.with_state(|state, applied| (applied, state.digest())))
+        Some(observed.replica.with_machine(|state, applied| (applied, state.state().digest())))
     }
 
     /// Whether the cluster can work, as far as this node knows; `None` once it has stopped.

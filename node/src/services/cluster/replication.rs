@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use rekindle_statemachine::ids::NodeId;
+use rekindle_model::ids::NodeId;
 use tokio::time::Instant;
 
 use super::observer::Observed;

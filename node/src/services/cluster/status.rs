@@ -1,20 +1,21 @@
 //! Builds the replies to `GetStatus` and `GetAgent`: the status of the cluster, and one agent with the roles that it runs.
 
+use rekindle_model::cluster::access::Access;
+use rekindle_model::cluster::agents::Agent;
+use rekindle_model::cluster::leases::{Duty, Host};
+use rekindle_model::ids::{AgentId, Generation, NodeId, SessionId};
+use rekindle_model::reply::Rejection;
+use rekindle_model::session::SessionHead;
+use rekindle_model::session::placement::Stage;
 use rekindle_proto::convert::closed::{NodeRole, WireEnum};
 use rekindle_proto::convert::view;
 use rekindle_proto::v1;
-use rekindle_statemachine::access::Access;
-use rekindle_statemachine::agents::Agent;
-use rekindle_statemachine::apps::command::Host;
-use rekindle_statemachine::apps::session::SessionHead;
-use rekindle_statemachine::apps::spread::Stage;
-use rekindle_statemachine::command::Duty;
-use rekindle_statemachine::command::Rejection;
-use rekindle_statemachine::ids::{AgentId, Generation, NodeId, SessionId};
-use rekindle_statemachine::{State, StateMachine};
+use rekindle_state::State;
+use rekindle_statemachine::StateMachine;
 use tokio::time::Instant;
 
 use super::ClusterService;
+use crate::leader::handle::ClusterHandle;
 use crate::membership::members::UNREACHABLE_AFTER;
 use crate::raft::consensus::{Leadership, Member, Progress};
 use crate::runtime::clock::millis;
@@ -34,7 +35,7 @@ fn role(member: &Member, own: NodeId, leader: Option<NodeId>) -> NodeRole {
 
 /// The cluster's status, as visible to a caller with `access`.
 pub(crate) fn status(service: &ClusterService, access: Access, digest: bool) -> v1::Status {
-    let ClusterService { cluster, started, consensus, replica, .. } = service;
+    let ClusterService { handle: ClusterHandle { cluster, consensus, replica, .. }, started, .. } = service;
     let Progress { term, leader, last_log, snapshot, members, .. } = consensus.progress();
     let leadership = consensus.leadership().borrow().clone();
     let own = consensus.id();
@@ -53,10 +54,10 @@ pub(crate) fn status(service: &ClusterService, access: Access, digest: bool) -> 
         matched_index: member.matched,
         heard_ms_ago: member.heard.filter(|_| member.id != own).map(millis),
     };
-    let (applied_index, state) = replica.with_state(|state, applied| (applied, state.view()));
+    let (applied_index, machine) = replica.with_machine(|machine, applied| (applied, machine.state().clone()));
     let now = Instant::now();
-    let agents = state.agents().map(|agent| known(service, &state, agent, now)).collect();
-    let digest = if digest { hex::encode(state.digest()) } else { String::new() };
+    let agents = machine.agents().map(|agent| known(service, &machine, agent, now)).collect();
+    let digest = if digest { hex::encode(machine.digest()) } else { String::new() };
     v1::Status {
         node_id: own.0,
         leader_id: leader.map_or(0, |leader| leader.0),
@@ -88,7 +89,7 @@ pub(crate) fn agent(
     id: &AgentId,
     shown: impl Fn(&SessionId) -> bool,
 ) -> Result<v1::AgentDetails, Rejection> {
-    let state = service.replica.view();
+    let state = service.handle.replica.view();
     let agent = state.agents().find(|agent| agent.id == *id).ok_or_else(|| Rejection::UnknownAgent(id.clone()))?;
     let is_draining = state.duty(id) == Duty::Draining;
     let roles = app_roles(service, &state, agent).filter(|(session, _)| shown(&session.id)).map(|(session, role)| {
@@ -102,7 +103,7 @@ pub(crate) fn agent(
 fn drain_obstacle(service: &ClusterService, session: &SessionHead, agent: &AgentId) -> String {
     let delegation = session.placement.delegations().iter().find(|it| it.share.host.agent == *agent);
     let home = session.host().filter(|home| home.agent != *agent);
-    let acting = session.host().filter(|home| !service.replica.apps().is_connected(home));
+    let acting = session.host().filter(|home| !service.handle.replica.notifications().is_connected(home));
     match (acting, home, delegation.map(|it| it.stage)) {
         (Some(host), ..) => format!("agent `{}` to connect to the leader", host.agent),
         (_, _, Some(Stage::Closing | Stage::Ended)) => "its workers to exit".to_owned(),
@@ -116,22 +117,24 @@ fn drain_obstacle(service: &ClusterService, session: &SessionHead, agent: &Agent
 /// The roles of app sessions that an agent runs.
 fn app_roles<'a>(
     service: &ClusterService,
-    state: &'a State,
+    machine: &'a State,
     agent: &'a Agent,
 ) -> impl Iterator<Item = (&'a SessionHead, &'a str)> + use<'a> {
-    let (host, apps) = (Host { agent: agent.id.clone(), instance: agent.instance }, state.apps());
-    let involved = |state: &StateMachine, _| state.app_index().involving(&host).collect::<Vec<Generation>>();
-    let sessions = service.replica.with_state(involved).into_iter().filter_map(|session| apps.session(session));
+    let (host, apps) = (Host { agent: agent.id.clone(), instance: agent.instance }, machine.apps());
+    let involved = |machine: &StateMachine, _| machine.index().involving(&host).collect::<Vec<Generation>>();
+    let sessions =
+        service.handle.replica.with_machine(involved).into_iter().filter_map(|session| apps.session(session));
     sessions.flat_map(|session| session.roles_on(apps.spec_of(session), &agent.id).map(move |role| (session, role)))
 }
 
 fn known(service: &ClusterService, state: &State, agent: &Agent, now: Instant) -> v1::Agent {
     // Only the leader tracks lease renewals.
     let holder = (agent.id.clone(), agent.instance);
-    let live = !service.leases.is_over(&holder, now);
+    let live = !service.handle.leases.is_over(&holder, now);
     let roles = app_roles(service, state, agent).count() as u64;
-    let (blobs, key_fingerprint) = (service.leases.blobs(&holder), service.leases.key(&holder).fingerprint);
-    let attached = service.replica.apps().workers();
+    let (blobs, key_fingerprint) =
+        (service.handle.leases.blobs(&holder), service.handle.leases.key(&holder).fingerprint);
+    let attached = service.handle.replica.notifications().workers();
     let workers = attached.iter().filter(|(host, worker)| host.agent == agent.id && !worker.is_leaving).count();
     let workers = u32::try_from(workers).unwrap_or(u32::MAX);
     v1::Agent { workers, blobs, key_fingerprint, ..view::agent(agent, roles, live, state.duty(&agent.id)) }

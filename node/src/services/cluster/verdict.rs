@@ -5,17 +5,17 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use rekindle_model::cluster::access::Access;
+use rekindle_model::cluster::leases::Duty;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_statemachine::access::Access;
-use rekindle_statemachine::command::Duty;
 use tokio::time::Instant;
 
 use super::keys;
 use super::observer::Observed;
 use super::replication::STUCK_AFTER;
+use crate::leader::workers::status::apps_without_workers;
 use crate::raft::consensus::Member;
-use crate::services::apps::workers::status::apps_without_workers;
 use crate::state::capacity::Shortage;
 
 /// A node that has been silent for this long is absent. A busy one may miss several heartbeats.
@@ -116,7 +116,7 @@ fn node_stuck(member: &Member) -> v1::ClusterProblem {
 fn of_sessions(node: &Observed, caller: Option<&Access>, leads: bool, now: Instant) -> Vec<v1::ClusterProblem> {
     let (mut problems, view) = (Vec::new(), node.replica.view());
     // Only the leader's own disk and memory decide whether a session starts.
-    let shortage = node.capacity.shortage(&node.replica.state());
+    let shortage = node.capacity.shortage(&node.replica.machine());
     problems.extend(shortage.filter(|it| leads || matches!(it, Shortage::Budget { .. })).map(|shortage| {
         let code = if matches!(shortage, Shortage::Memory { .. }) { "memory_full" } else { "history_full" };
         outage(code, &format!("new sessions are rejected: {}", shortage.cause()), shortage.hint())
@@ -131,7 +131,7 @@ fn of_sessions(node: &Observed, caller: Option<&Access>, leads: bool, now: Insta
         let apps = apps_without_workers(&node.replica);
         let named: Vec<&String> = apps.iter().filter(|app| caller.is_some_and(|it| it.manages(app))).collect();
         problems.extend((!apps.is_empty()).then(|| workers_absent(&named, apps.len())));
-        let outdated = node.replica.apps().rollouts.outdated_services();
+        let outdated = node.replica.notifications().rollouts.outdated_services();
         let visible = outdated.iter().filter(|((app, ..), _)| caller.is_none_or(|it| it.manages(app)));
         problems.extend(visible.take(NAMED_APPS).map(|(need, count)| service_outdated(caller.and(Some(need)), *count)));
     }

@@ -50,8 +50,8 @@ async fn an_old_cluster_serves_nothing_until_it_has_risen_to_the_lowest_served_l
     wait_until("an agent to be told why it has to retry", async || {
         let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
         let refused = Agent::greet(leader.channel, west(1)).await.err().expect("no agent gets a lease");
-        (refused.code() == Code::Unavailable && refused.message().contains("serves only from level 11 on"))
-            .then_some(())
+        let reason = format!("serves only from level {} on", Level::LOWEST_SERVED);
+        (refused.code() == Code::Unavailable && refused.message().contains(&reason)).then_some(())
     })
     .await;
 

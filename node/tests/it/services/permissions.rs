@@ -11,7 +11,6 @@ use rekindle_proto::v1;
 use rekindle_proto::v1::applications_client::ApplicationsClient;
 use rekindle_proto::v1::cluster_client::ClusterClient;
 use rekindle_rpc::{Client, ClientError};
-use rekindle_statemachine::ids::TokenName;
 use tonic::body::Body;
 use tonic::client::GrpcService;
 use tonic::codegen::http;
@@ -34,8 +33,8 @@ pub(crate) async fn token(cluster: &Cluster, name: &str, right: v1::Right, sessi
 }
 
 async fn token_with(cluster: &Cluster, name: &str, scope: v1::CreateTokenRequest) -> Token {
-    let token = Token::generate(TokenName(name.to_owned()));
-    let request = v1::CreateTokenRequest { name: name.to_owned(), digest: token.digest().0.to_vec(), ..scope };
+    let token = Token::generate(name.to_owned());
+    let request = v1::CreateTokenRequest { name: name.to_owned(), digest: token.digest().to_vec(), ..scope };
     cluster.client().create_token(request).await.expect("made");
     token
 }

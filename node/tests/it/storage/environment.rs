@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rekindle_model::ids::EntryTime;
 use rekindle_node::clock::Clock;
 use rekindle_node::{Disk, Environment, FreeSpace, NodeConfig, NodeId, RunningNode, Table, WriterMode};
 use rekindle_rpc::Client;
-use rekindle_statemachine::ids::EntryTime;
 use tonic::transport::server::TcpIncoming;
 
 use crate::support::disks::MemoryDisk;

@@ -3,6 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use rekindle_model::cluster::features::Level;
+use rekindle_model::cluster::leases::Host;
+use rekindle_model::directive::{Assignment, ToAgent, ToLeader};
+use rekindle_model::ids::{AgentId, AgentInstance};
 use rekindle_node::NodeConfig;
 use rekindle_proto::v1::agent_message::Kind as Say;
 use rekindle_proto::v1::agents_client::AgentsClient;
@@ -10,10 +14,6 @@ use rekindle_proto::v1::app_hosts_client::AppHostsClient;
 use rekindle_proto::v1::node_message::Kind as Heard;
 use rekindle_proto::{batches, v1};
 use rekindle_rpc::find_leader;
-use rekindle_statemachine::apps::command::Host;
-use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{AgentId, AgentInstance};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};

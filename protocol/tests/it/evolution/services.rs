@@ -1,6 +1,6 @@
 //! Judges the releases of separate services, each of which has its own copy of the protocol.
 //!
-//! The cluster is a model of `node/src/services/apps/workers/`, with the real fit check. The judge ignores its digests and revisions: it
+//! The cluster is a model of `node/src/leader/rollouts/`, with the real fit check. The judge ignores its digests and revisions: it
 //! follows the code of every worker that may run a role through the session's machine for that role.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};

@@ -1,19 +1,19 @@
 //! Backward compatibility: reads recorded logs and snapshots of earlier releases.
 //!
 //! `formats/v5` holds this release's encoding of the same data. `REWRITE=1` records only missing files, so the bytes of
-//! a release never change. `formats/v1` and `formats/v2` were recorded by running scripts from `testdata/` on
+//! a release never change. `formats/v1` and `formats/v2` were recorded by running scripts from `testdata/legacy/` on
 //! the releases that wrote those versions. Each script has its length-prefixed entries, and snapshots taken after a
 //! given number of entries. `formats/v3` and `formats/v4` hold the same scripts in formats 3 and 4.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rekindle_model::cluster::access::TokenDigest;
+use rekindle_model::cluster::traits::AgentProfile;
+use rekindle_model::ids::{AgentId, AgentInstance, EntryTime, NodeId, StoreId};
+use rekindle_state::codec::{decode_entry, encode_entry};
+use rekindle_state::entry::{Entry, EntryCommand};
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::access::TokenDigest;
-use rekindle_statemachine::codec::{decode_entry, encode_entry};
-use rekindle_statemachine::command::{Command, Entry};
-use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, NodeId, StoreId};
-use rekindle_statemachine::traits::AgentProfile;
 
 use crate::trace;
 
@@ -48,18 +48,18 @@ fn entries(version: u8, mut bytes: &[u8]) -> Vec<Entry> {
 /// Renders all externally visible state.
 fn shown(machine: &StateMachine) -> String {
     let mut text = String::new();
-    for session in machine.sessions() {
-        let image = machine.protocol(&session.protocol).expect("its protocol");
+    for session in machine.state().deployments.sessions() {
+        let image = machine.state().deployments.protocol(&session.protocol).expect("its protocol");
         text += &trace::session(session, image);
         text += &trace::events(session, image);
         session.recoveries().for_each(|recovery| text += &trace::recovery(recovery, image));
     }
-    for agent in machine.agents() {
-        for order in machine.outstanding(&agent.id) {
+    for agent in machine.state().agents() {
+        for order in machine.legacy().outstanding(&agent.id) {
             text += &format!("{} {}\n", agent.id, trace::order(&order, None));
         }
     }
-    text + &trace::awaited(&machine.awaited(..).flat_map(|(_, pending)| pending).collect::<Vec<_>>(), None)
+    text + &trace::awaited(&machine.legacy().awaited(..).flat_map(|(_, pending)| pending).collect::<Vec<_>>(), None)
 }
 
 #[test]
@@ -87,13 +87,13 @@ fn come_to_the_same_state(name: &str, mut restored: StateMachine, count: usize, 
         replayed.apply(index, entry);
     }
     assert_eq!(shown(&restored), shown(&replayed), "after {count} entries of {name}");
-    assert_eq!(restored.digest(), replayed.digest(), "after {count} entries of {name}");
+    assert_eq!(restored.state().digest(), replayed.state().digest(), "after {count} entries of {name}");
     for (index, entry) in (2 + count as u64..).zip(&entries[count..]) {
         let (one, other) = (restored.apply(index, entry), replayed.apply(index, entry));
         assert_eq!(one.reply, other.reply, "{entry:?}");
     }
-    assert_eq!(restored.digest(), replayed.digest(), "at the end of {name}");
-    let again = StateMachine::restore(&restored.snapshot()).expect("a snapshot of now");
+    assert_eq!(restored.state().digest(), replayed.state().digest(), "at the end of {name}");
+    let again = StateMachine::restore(&restored.state().snapshot()).expect("a snapshot of now");
     assert_eq!(again, restored);
 }
 
@@ -113,7 +113,7 @@ fn old_formats_are_rewritten_in_the_current_format() {
             bytes.extend(encoded);
         }
         is_recorded(&format!("{name}.entries"), &bytes);
-        is_recorded(&format!("{name}.snapshot"), &machine.snapshot());
+        is_recorded(&format!("{name}.snapshot"), &machine.state().snapshot());
     }
 }
 
@@ -122,11 +122,11 @@ fn old_formats_are_rewritten_in_the_current_format() {
 fn agent_tokens_are_the_last_part_of_a_snapshot() {
     let (agent, instance) = (AgentId("west".to_owned()), AgentInstance(7));
     let (address, store, traits) = ("west:7".to_owned(), StoreId(9), AgentProfile::default());
-    let register = Command::RegisterAgent { agent: agent.clone(), instance, address, store, traits };
-    let know = Command::RecordAgentToken { agent: agent.clone(), instance, token: TokenDigest([5; 32]) };
+    let register = EntryCommand::RegisterAgent { agent: agent.clone(), instance, address, store, traits };
+    let know = EntryCommand::RecordAgentToken { agent: agent.clone(), instance, token: TokenDigest([5; 32]) };
     let (mut machine, mut log, mut before) = (StateMachine::default(), Vec::new(), Vec::new());
     for (index, command) in (2..).zip([register, know]) {
-        before = machine.snapshot();
+        before = machine.state().snapshot();
         let entry = Entry { time: EntryTime(index), proposer: NodeId(1), request: None, command, lookups: None };
         machine.apply(index, &entry);
         let encoded = encode_entry(&entry);
@@ -134,11 +134,11 @@ fn agent_tokens_are_the_last_part_of_a_snapshot() {
         log.extend(encoded);
     }
     is_recorded("shown.entries", &log);
-    is_recorded("shown.snapshot", &machine.snapshot());
-    assert_eq!(StateMachine::restore(&machine.snapshot()).as_ref(), Ok(&machine));
+    is_recorded("shown.snapshot", &machine.state().snapshot());
+    assert_eq!(StateMachine::restore(&machine.state().snapshot()).as_ref(), Ok(&machine));
     assert_eq!(machine.agent_token(&agent), Some(&TokenDigest([5; 32])));
     let old = StateMachine::restore(&before).expect("a snapshot without that end");
-    assert!(old.agent(&agent).is_some() && old.agent_token(&agent).is_none());
+    assert!(old.state().agent(&agent).is_some() && old.agent_token(&agent).is_none());
 }
 
 fn is_recorded(name: &str, bytes: &[u8]) {

@@ -1,21 +1,22 @@
 //! Entries applied at a feature level must always produce the same state. Checked with recorded logs and a digest after
 //! each entry.
 //!
-//! `formats/levels/LEVEL` holds the log of each script in `testdata/`, as applied at that level. While a level is in
+//! `formats/levels/LEVEL` holds the log of each script in `testdata/legacy/`, as applied at that level. While a level is in
 //! force, nodes of the previous build apply the same entries by the same rules. A failure here therefore means that a
-//! rule changed without being gated on a level ([`features`](rekindle_statemachine::features)). `REWRITE=1` re-records
+//! rule changed without being gated on a level ([`features`](rekindle_model::cluster::features)). `REWRITE=1` re-records
 //! only the newest level, and only while no release supports it.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rekindle_model::cluster::features::Level;
+use rekindle_model::cluster::traits::{AgentProfile, namespace_label};
+use rekindle_model::encoding::bytes::DecodeError;
+use rekindle_model::ids::{AgentId, AgentInstance, EntryTime, NodeId, StoreId};
+use rekindle_state::codec::{decode_entry, encode_entry};
+use rekindle_state::entry::{Entry, EntryCommand};
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::codec::{DecodeError, decode_entry, encode_entry};
-use rekindle_statemachine::command::{Command, Entry};
-use rekindle_statemachine::features::Level;
-use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, NodeId, StoreId};
-use rekindle_statemachine::traits::{AgentProfile, namespace_label};
 
 use crate::fixture::machine_at;
 
@@ -23,7 +24,7 @@ use crate::fixture::machine_at;
 const MAX_LOG_BYTES: usize = 16 << 10;
 
 /// The highest level that a release supports. Its logs and those of lower levels are never recorded again.
-const RELEASED: Level = Level(11);
+const RELEASED: Level = Level(12);
 
 fn is_being_recorded(level: Level) -> bool {
     level > RELEASED && std::env::var_os("REWRITE").is_some()
@@ -38,7 +39,7 @@ fn digests(level: Level, log: &[Entry]) -> String {
     let mut text = String::new();
     for (index, entry) in (2..).zip(log) {
         machine.apply(index, entry);
-        let digest = machine.digest();
+        let digest = machine.state().digest();
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{:02x}{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2], digest[3]);
     }
@@ -103,7 +104,7 @@ fn data_of_a_higher_level_is_neither_read_nor_applied() {
         time: EntryTime(1),
         proposer: NodeId(1),
         request: None,
-        command: Command::RaiseLevel { to: Level(to) },
+        command: EntryCommand::RaiseLevel { to: Level(to) },
         lookups: None,
     };
     let next = Level::HIGHEST.0 + 1;
@@ -112,9 +113,9 @@ fn data_of_a_higher_level_is_neither_read_nor_applied() {
     let mut machine = machine_at(Level::HIGHEST);
     for to in [next, 0, 1] {
         machine.apply(2, &raise(to));
-        assert_eq!(machine.level(), Level::HIGHEST, "it never falls, and knows its rules");
+        assert_eq!(machine.state().level(), Level::HIGHEST, "it never falls, and knows its rules");
     }
-    let snapshot = machine.snapshot();
+    let snapshot = machine.state().snapshot();
     assert_eq!(StateMachine::restore(&snapshot).as_ref(), Ok(&machine));
     // A snapshot starts with the version, followed by the level.
     let mut newer = snapshot;
@@ -125,9 +126,9 @@ fn data_of_a_higher_level_is_neither_read_nor_applied() {
 /// A build that only supports the first level can read them.
 #[test]
 fn snapshots_of_the_first_level_keep_their_format() {
-    assert_eq!(machine_at(Level::FIRST).snapshot()[0], 5);
+    assert_eq!(machine_at(Level::FIRST).state().snapshot()[0], 5);
     assert_eq!(machine_at(Level::FIRST), StateMachine::default());
-    assert_eq!(machine_at(Level(2)).snapshot()[0], 6);
+    assert_eq!(machine_at(Level(2)).state().snapshot()[0], 6);
 }
 
 /// A node of the previous build would assign it roles from any namespace, or diverge.
@@ -136,11 +137,11 @@ fn reserving_an_agent_for_a_namespace_requires_the_feature_level() {
     let (agent, traits) =
         (AgentId("a".to_owned()), AgentProfile { labels: [namespace_label("ci")].into(), capacity: None });
     let (instance, address, store) = (AgentInstance(1), "a:1".to_owned(), StoreId::NONE);
-    let command = Command::RegisterAgent { agent: agent.clone(), instance, address, store, traits };
+    let command = EntryCommand::RegisterAgent { agent: agent.clone(), instance, address, store, traits };
     let entry = Entry { time: EntryTime(1), proposer: NodeId(1), request: None, command, lookups: None };
     for (level, is_there) in [(2, false), (3, true)] {
         let mut machine = machine_at(Level(level));
         machine.apply(2, &entry);
-        assert_eq!(machine.agent(&agent).is_some(), is_there);
+        assert_eq!(machine.state().agent(&agent).is_some(), is_there);
     }
 }

@@ -9,19 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rekindle_model::directive::{Assignment, Notices, ToAgent};
+use rekindle_model::effect::{Effect, HistoryWrite};
+use rekindle_model::ids::NodeId;
+use rekindle_model::session::Outputs;
+use rekindle_model::session::offloaded::RecordId;
+use rekindle_model::session::summary::{Details, Summary};
+use rekindle_state::codec::{decode_entry, encode_entry};
+use rekindle_state::entry::{Entry, EntryCommand};
+use rekindle_state::history::{self, Finished, Kind, Segment, is_record_key, record_key};
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
-use rekindle_statemachine::apps::directive::{Assignment, Notices};
-use rekindle_statemachine::apps::history::{self, Finished, Kind, Segment};
-use rekindle_statemachine::apps::offloading::{RecordId, is_record_key};
-use rekindle_statemachine::apps::session::Outputs;
-use rekindle_statemachine::apps::summary::{Details, Summary};
-use rekindle_statemachine::codec::{decode_entry, encode_entry};
-use rekindle_statemachine::command::{Command, Entry};
-use rekindle_statemachine::ids::NodeId;
 
 /// Each release, with the app commands that it has.
-const RELEASES: [(&str, &str); 7] = [
+const RELEASES: [(&str, &str); 8] = [
     (
         "9339f13e",
         "Control Delegation DeleteApp Deploy Expire Place Report Reshape Restore Signal Start StartChild Tick Wake",
@@ -58,6 +58,12 @@ const RELEASES: [(&str, &str); 7] = [
         // Its rollout uses `Transfer` in place of `Adopt`.
         "Archive Callback Delegation DeleteApp Deploy Erase Expire Offload Operate Place Promote Rebind RecordStore Relocate \
          Report Restore Rollout Schedule Send Signal Start StartChild Tick Transfer Vacated Wake",
+    ),
+    (
+        "5705ef55",
+        // Its log begins with the deployment sessions of cf139602, which it imports.
+        "Archive Callback Checkpoint Delegation DeleteApp Deploy Erase Expire Offload Operate OverrideLimit Place Promote Rebind \
+         RecordStore Release Relocate Report Restore Rollout Schedule Send Signal Start StartChild Tick Transfer Vacated Wake",
     ),
 ];
 /// The releases that have `segments`, `digests`, and the history's index in the store.
@@ -121,13 +127,16 @@ fn digests(release: &str) -> Vec<String> {
     for (index, entry) in log(release) {
         let mut assignments = blake3::Hasher::new();
         for effect in store.apply(&mut machine, index, &entry) {
-            if let AppEffect::Direct { session, .. } = effect
-                && let Some(session) = machine.apps().loaded(session)
+            if let Effect::Direct { session, .. } = effect
+                && let Some(session) = machine.state().apps().loaded(session)
             {
-                assignments.update(&postcard::to_vec(&Assignment::from(session)).expect("an assignment"));
+                let mut directive = ToAgent::Assign(Box::new(Assignment::from(session)));
+                directive.adapt_to(machine.state().level());
+                let ToAgent::Assign(assignment) = directive else { unreachable!("the kind stays") };
+                assignments.update(&postcard::to_vec(&assignment).expect("an assignment"));
             }
         }
-        let state = blake3::Hash::from(machine.digest()).to_hex();
+        let state = blake3::Hash::from(machine.state().digest()).to_hex();
         lines.push(format!("{index} state {state:.8} assignments {:.8}", assignments.finalize().to_hex()));
     }
     lines
@@ -142,15 +151,15 @@ struct Store {
 
 impl Store {
     /// Applies an entry with the records that it needs. Stores its writes, and returns its other effects.
-    fn apply(&mut self, machine: &mut StateMachine, index: u64, entry: &Entry) -> Vec<AppEffect> {
-        let open = |id: RecordId| id.open(&self.kept[&id.key()]).expect("an intact record");
+    fn apply(&mut self, machine: &mut StateMachine, index: u64, entry: &Entry) -> Vec<Effect> {
+        let open = |id: RecordId| id.open(&self.kept[&record_key(&id)]).expect("an intact record");
         let records = machine.records_for(&entry.command).into_iter().map(open).collect();
         let mut others = Vec::new();
-        for effect in machine.apply_with(index, entry, records).app_effects {
+        for effect in machine.apply_with(index, entry, records).effects {
             match effect {
-                AppEffect::History(HistoryWrite::Put { key, value }) => drop(self.kept.insert(key, value)),
-                AppEffect::History(HistoryWrite::Delete { key }) => self.deleted.extend(self.kept.remove_entry(&key)),
-                AppEffect::History(HistoryWrite::DeleteRange { from, to }) => {
+                Effect::History(HistoryWrite::Put { key, value }) => drop(self.kept.insert(key, value)),
+                Effect::History(HistoryWrite::Delete { key }) => self.deleted.extend(self.kept.remove_entry(&key)),
+                Effect::History(HistoryWrite::DeleteRange { from, to }) => {
                     self.deleted.extend(self.kept.extract_if(from..to, |_, _| true));
                 }
                 other => others.push(other),
@@ -163,7 +172,7 @@ impl Store {
     /// longer offloaded.
     fn matches(&self, machine: &StateMachine, mut recorded: Pairs) -> bool {
         recorded.retain(|key, value| self.kept.contains_key(key) || self.deleted.get(key) != Some(&*value));
-        let is_current = |key: &[u8]| !is_record_key(key) || machine.apps().record_at(key).is_some();
+        let is_current = |key: &[u8]| !is_record_key(key) || machine.state().apps().record_at(key).is_some();
         recorded.iter().eq(self.kept.iter().filter(|(key, _)| is_current(key)))
     }
 }
@@ -172,7 +181,7 @@ impl Store {
 fn the_log_of_a_release_has_each_of_its_app_commands() {
     for (release, expected) in RELEASES {
         let name = |(_, entry): &(u64, Entry)| match &entry.command {
-            Command::App(command) => format!("{command:?}").split(['(', ' ']).next().map(str::to_owned),
+            EntryCommand::Engine(command) => format!("{command:?}").split(['(', ' ']).next().map(str::to_owned),
             _ => None,
         };
         let names: BTreeSet<String> = log(release).iter().filter_map(name).collect();
@@ -192,7 +201,10 @@ fn the_log_of_a_release_yields_its_snapshots_and_history_records() {
                 let file = |extension: &str| directory(release).join(format!("{index}.{extension}"));
                 let snapshot = fs::read(file("snapshot")).expect("recorded bytes");
                 assert_eq!(StateMachine::restore(&snapshot).as_ref(), Ok(&machine), "{release}, entry {index}");
-                assert!(machine.snapshot() == snapshot, "{release}: another snapshot is written after entry {index}");
+                assert!(
+                    machine.state().snapshot() == snapshot,
+                    "{release}: another snapshot is written after entry {index}"
+                );
                 assert!(
                     store.matches(&machine, pairs(&file("history"))),
                     "{release}: other records are written up to entry {index}"
@@ -286,8 +298,8 @@ fn the_state_of_every_release_is_restored_with_all_sessions_paused() {
             let bytes = fs::read(directory(release).join(format!("{index}.snapshot"))).expect("recorded bytes");
             let mut machine = StateMachine::restore(&bytes).expect("a recorded snapshot");
             machine.pause_everything(NodeId(1), "2030-01-31T12:00:00Z").expect("a state that can be paused");
-            let machine = StateMachine::restore(&machine.snapshot()).expect("its own snapshot");
-            for session in machine.apps().loaded_sessions() {
+            let machine = StateMachine::restore(&machine.state().snapshot()).expect("its own snapshot");
+            for session in machine.state().apps().loaded_sessions() {
                 assert!(Notices::from(session).pause, "{release}: `{}` is not paused at {index}", session.id);
                 count += 1;
             }

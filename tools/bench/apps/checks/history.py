@@ -21,7 +21,7 @@ from harness.starts import start_many
 
 LOOKUPS = 1000
 CUSTOMERS = 100_000
-"""`rekindle bench history` gives each session one of this many values of the label `customer`."""
+"""`rekindle-bench history` gives each session one of this many values of the label `customer`."""
 RESTORED_NODE = len(NODES) + 1
 
 
@@ -52,7 +52,7 @@ class FilledNode:
     async def fill(self) -> None:
         begun = time.monotonic()
         flags = f"--app receipt --sessions {self.sessions} --data-dir {self.name} --advertise {endpoint(self.slot)}"
-        await self.cluster.cli("bench", "history", "backup", *flags.split())
+        await self.cluster.bench("history", "backup", *flags.split())
         self.report(f"written in {time.monotonic() - begun:.0f} s")
 
     async def start(self) -> float:

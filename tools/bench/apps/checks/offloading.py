@@ -38,7 +38,7 @@ class WaitingNode(FilledNode):
     async def fill(self) -> None:
         flags = f"--session {self.shape} --sessions {self.sessions} --data-dir {self.name}"
         flags += f" --advertise {endpoint(self.slot)}" + (" --offload" if self.slot == DISK_SLOT else "")
-        await self.cluster.cli("bench", "waiting", "backup", *flags.split())
+        await self.cluster.bench("waiting", "backup", *flags.split())
 
     async def measure_restart(self, empty_mib: float) -> None:
         await self.start()

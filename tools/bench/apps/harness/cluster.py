@@ -42,6 +42,7 @@ class Cluster:
         self._port_offset = port_offset
         root = Path.cwd() / directory
         root.mkdir(exist_ok=True)
+        self._root = root
         self.servers = _AccountedServers(
             root,
             blobs=root / "blobs" if blobs else None,
@@ -117,6 +118,11 @@ class Cluster:
         """Runs a command of `rekindle`, checks its exit status and returns its output."""
         done = await asyncio.to_thread(lambda: self.servers.cli(*arguments, status=status))
         return done.stdout
+
+    async def bench(self, *arguments: str) -> None:
+        """Runs a command of the `rekindle-bench` that is beside `rekindle`."""
+        command = [str(Path(self.options.rekindle).with_name("rekindle-bench")), *arguments]
+        await asyncio.to_thread(lambda: subprocess.run(command, cwd=self._root, stdout=subprocess.DEVNULL, check=True))
 
     async def transfer_leader(self, node: int) -> None:
         if await self.leader() != node:

@@ -17,18 +17,20 @@ struct Job {
     readonly: bool,
 }
 
+#[rekindle_sdk::step]
 async fn process((service, mut order): (String, Order)) -> Result<Order> {
     order.served.push(service);
     Ok(order)
 }
 
+#[rekindle_sdk::step]
 async fn increment(number: u64) -> Result<u64> {
     Ok(number + 1)
 }
 
 async fn fulfil(ctx: Context, mut order: Order) -> Result<Order> {
     for service in ["stock", "payment", "shipping"] {
-        order = ctx.step_with("process", process, (service.to_owned(), order)).idempotent().await?;
+        order = ctx.run(PROCESS, (service.to_owned(), order)).idempotent().await?;
     }
     Ok(order)
 }
@@ -36,7 +38,7 @@ async fn fulfil(ctx: Context, mut order: Order) -> Result<Order> {
 async fn count(ctx: Context, job: Job) -> Result<u64> {
     let mut number = 0;
     for _ in 0..job.steps {
-        let step = ctx.step_with("increment", increment, number);
+        let step = ctx.run(INCREMENT, number);
         number = if job.readonly { step.readonly() } else { step.idempotent() }.await?;
     }
     Ok(number)

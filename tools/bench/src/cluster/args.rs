@@ -1,4 +1,4 @@
-//! Flags of `rekindle bench cluster`.
+//! Flags of `rekindle-bench cluster`.
 
 use std::path::PathBuf;
 
@@ -6,9 +6,9 @@ use clap::Args;
 
 use super::Operation;
 
-/// `bench cluster`
+/// `rekindle-bench cluster`
 #[derive(Debug, Args)]
-pub struct BenchCluster {
+pub(crate) struct BenchCluster {
     /// Operations to measure (default: all)
     #[arg(value_name = "WHAT")]
     pub(crate) what: Vec<Operation>,

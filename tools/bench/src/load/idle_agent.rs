@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use rekindle_model::cluster::features::Level;
 use rekindle_net::backoff::Backoff;
 use rekindle_net::secret::Credential;
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind;
 use rekindle_proto::v1::agents_client::AgentsClient;
-use rekindle_statemachine::features::Level;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};

@@ -29,7 +29,7 @@ const AGENT_BATCH_SIZE: usize = 32;
 
 /// What to put on the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// Repeatedly deploy an app whose protocol has 200,000 interactions
     Protocol,
     /// Repeatedly deploy six such apps concurrently

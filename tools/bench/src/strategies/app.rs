@@ -11,10 +11,10 @@ use anyhow::{Context as _, Result, ensure};
 use rekindle_console::apps::app_file::{self, AppFile};
 use rekindle_console::apps::random_id;
 use rekindle_console::runtime::block_on_one_thread;
+use rekindle_model::values::payload::Payload;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_sdk::{App, Context, RoleSettings};
-use rekindle_statemachine::apps::payload::Payload;
 use serde_json::{Map, json};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -84,7 +84,7 @@ async fn python_revision(case: &Case, name: &str, directory: &Path) -> Result<v1
 
 fn revision(case: &Case, name: &str, directory: &Path) -> Result<v1::DeployRequest> {
     let text = |path: &Path| path.to_str().map(str::to_owned).context("the benchmark's paths must be UTF-8");
-    let mut command = vec![text(&std::env::current_exe()?)?, "bench".to_owned(), "roles".to_owned()];
+    let mut command = vec![text(&std::env::current_exe()?)?, "roles".to_owned()];
     command.extend(case.workload.roles.iter().cloned());
     let has_steps = case.code == RoleCode::Steps;
     command.extend(has_steps.then(|| "--steps".to_owned()));

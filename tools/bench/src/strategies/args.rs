@@ -1,4 +1,4 @@
-//! Flags of `rekindle bench strategies`.
+//! Flags of `rekindle-bench strategies`.
 
 use std::path::PathBuf;
 
@@ -6,9 +6,9 @@ use clap::Args;
 
 use super::Kind as Workload;
 
-/// `bench strategies`
+/// `rekindle-bench strategies`
 #[derive(Debug, Args)]
-pub struct BenchStrategies {
+pub(crate) struct BenchStrategies {
     /// Workloads to run (default: all)
     #[arg(value_name = "WORKLOAD")]
     pub(crate) workload: Vec<Workload>,

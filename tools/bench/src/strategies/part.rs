@@ -1,4 +1,4 @@
-//! The workers of `bench strategies`: each runs one role of a workload, and crashes at the planned points.
+//! The workers of `rekindle-bench strategies`: each runs one role of a workload, and crashes at the planned points.
 //!
 //! Work is either a sleep, as if each role had its own machine, or a page download. Every process appends letters, called marks, to a
 //! shared file: `s` for a start, `m` for a sent message, `r` for a received one, `w` for a received message whose payload differs from

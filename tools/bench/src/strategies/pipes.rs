@@ -62,7 +62,7 @@ struct Worker {
 impl Worker {
     fn start(role: &str, plan: &Path) -> Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["bench", "part", role, "--plan"]).arg(plan);
+        command.args(["part", role, "--plan"]).arg(plan);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut process = command.spawn().context("cannot start a worker")?;
         let input = process.stdin.take().context("a worker has no input")?;

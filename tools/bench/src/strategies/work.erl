@@ -1,4 +1,4 @@
-%% Plays workloads of `rekindle bench strategies` under supervisors of Erlang/OTP. Each line of `work.terms` is one run:
+%% Plays workloads of `rekindle-bench strategies` under supervisors of Erlang/OTP. Each line of `work.terms` is one run:
 %% {Strategy, Patience, [{Role, Steps}], [{Role, Step, After}]}, in milliseconds. The last are crashes: each comes once, so long
 %% after the beginning of that step.
 -module(work).

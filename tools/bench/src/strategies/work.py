@@ -1,4 +1,4 @@
-"""The roles of `rekindle bench strategies` in Python, with each piece of work as an idempotent step.
+"""The roles of `rekindle-bench strategies` in Python, with each piece of work as an idempotent step.
 
 A session's input is the path of its plan. `part.rs` defines the plan and the marks.
 """

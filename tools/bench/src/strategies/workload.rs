@@ -1,4 +1,4 @@
-//! The workloads of `bench strategies`, modelled on those of "Let It Recover" (Neykova and Yoshida, CC 2017).
+//! The workloads of `rekindle-bench strategies`, modelled on those of "Let It Recover" (Neykova and Yoshida, CC 2017).
 //!
 //! Each is a list of interactions, and those that share a role happen in order. Before each send, a role works for a number of units.
 

@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 use rekindle_console::terminal::output::{Output, tabulate};
+use rekindle_model::revision::RevisionSpec;
+use rekindle_model::revision::recovery_table::{RecoveryTable, Rows};
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Network, Trigger, folded};
-use rekindle_statemachine::apps::revision::RevisionSpec;
-use rekindle_statemachine::apps::revision::recovery_table::{RecoveryTable, Rows};
 use serde::Serialize;
 
 #[derive(Serialize)]

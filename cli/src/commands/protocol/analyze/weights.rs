@@ -12,7 +12,7 @@ use rekindle_console::terminal::output::shown;
 use rekindle_protocol::image::Image;
 use serde::Deserialize;
 
-use crate::commands::apps::run::outputs::Done;
+use crate::commands::project::run::outputs::Done;
 
 const MAX_RUN_BYTES: u64 = 64 << 20;
 /// One day, so that sums over many events do not overflow.

@@ -66,18 +66,20 @@ async fn a_step_that_cannot_recover_is_inconclusive() -> Result {
     Ok(())
 }
 
+#[rekindle_sdk::step]
+async fn wait(ms: u64) -> Result<u64> {
+    tokio::time::sleep(Duration::from_millis(ms)).await;
+    Ok(ms)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_race_of_steps_resolves_alike_in_all_runs() -> Result {
     let race = solo::<u64>(async |ctx: Context| {
-        let wait = async |ms: u64| {
-            tokio::time::sleep(Duration::from_millis(ms)).await;
-            Ok(ms)
-        };
         wait(2).await?;
         tokio::select! {
             biased;
-            slow = ctx.step_with("slow", wait, 30).idempotent() => Ok(slow?),
-            fast = ctx.step_with("fast", wait, 1).idempotent() => Ok(fast?),
+            slow = ctx.run_as("slow", WAIT, 30).idempotent() => Ok(slow?),
+            fast = ctx.run_as("fast", WAIT, 1).idempotent() => Ok(fast?),
         }
     });
     assert_eq!(race.crash_everywhere().simulate().await?.crashes, 5);

@@ -76,6 +76,21 @@ async fn an_interrupted_step_is_looked_up() -> Result {
 }
 
 #[tokio::test]
+async fn a_step_under_a_computed_name_keeps_its_declaration() {
+    let ledger = Ledger::default();
+    let book = async |ctx: Context| -> Result {
+        for flight in ["LH1", "LH2"] {
+            ctx.run_as(&format!("book {flight}"), RESERVE, (flight.to_owned(), 1)).await?;
+        }
+        Err(Error::terminal("no visa").into())
+    };
+    let app = App::without_protocol("trips").state(ledger.clone()).add_step(RESERVE).workflow("book", book);
+    let test = Test::<()>::new(app, Workflow::new("trips.book"), &()).mock("book LH2", async |_: (String, u32)| Ok(9));
+    assert_fails(test.mock("compensate book LH2", async |_: u32| Ok(())).run().await, ErrorKind::Failed, "no visa");
+    assert_eq!(ledger.lines(), ["reserve LH1 1", "release LH1 1 7"]);
+}
+
+#[tokio::test]
 async fn a_mock_needs_no_state() -> Result {
     let test = trips(|app| app.add_step(RESERVE), false).mock_step(RESERVE, async |(_, seats)| Ok(seats));
     assert_eq!(test.run().await?, 2);
@@ -144,18 +159,5 @@ async fn a_tokio_timeout_around_a_wait_gives_a_warning_before_it_expires() -> Re
     });
     let warnings = test.simulate().await?.warnings;
     assert!(!warnings.is_empty() && warnings.iter().all(|it| it.contains("never fires")), "{warnings:?}");
-    Ok(())
-}
-
-#[tokio::test]
-async fn an_old_edition_is_refused_with_the_upgrade_guide() -> Result {
-    let run = |edition: u32| {
-        let app = App::without_protocol("app").edition(edition).workflow("main", async |_: Context| Ok(1_u32));
-        Test::new(app, Workflow::<(), u32>::new("app.main"), &()).run()
-    };
-    assert_eq!(run(3).await?, 1);
-    for edition in [1, 2] {
-        super::assert_fails(run(edition).await, ErrorKind::InvalidApp, "docs/guides/operating/upgrades.md");
-    }
     Ok(())
 }

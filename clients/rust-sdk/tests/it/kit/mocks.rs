@@ -12,10 +12,14 @@ use super::{assert_fails, solo};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
+#[rekindle_sdk::step(idempotent, retry = Retry::default())]
+async fn charge(_cents: u32) -> Result<String> {
+    Ok("real".to_owned())
+}
+
 fn checkout() -> Test<String> {
     solo(async |ctx: Context| {
-        let charge =
-            ctx.step_with("charge", async |_: u32| Ok("real".to_owned()), 5).idempotent().retry(Retry::default());
+        let charge = ctx.run(CHARGE, 5);
         let receipt = charge.compensate(async |_| Ok(())).await?;
         match ctx.signal("delivered").receive_within(3 * DAY).await? {
             Some(true) => Ok(format!("{receipt}, delivered")),

@@ -1,6 +1,5 @@
 //! Replays a session of a real cluster against changed code.
 
-use std::future::ready;
 use std::path::PathBuf;
 use std::process::Output;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,8 +17,9 @@ const QUOTE: Workflow<(), ()> = Workflow::new("shop.quote");
 const STOCK: Workflow<(), ()> = Workflow::new("shop.stock");
 static CHARGED: AtomicU32 = AtomicU32::new(0);
 
-fn charge(cents: u32) -> impl Future<Output = Result<u32>> {
-    ready(Ok(CHARGED.fetch_add(cents, Ordering::Relaxed)))
+#[step]
+async fn charge(cents: u32) -> Result<u32> {
+    Ok(CHARGED.fetch_add(cents, Ordering::Relaxed))
 }
 
 #[derive(Serialize, Deserialize)]
@@ -28,8 +28,9 @@ enum Price {
     Fixed { cents: u32 },
 }
 
-fn price(cents: u32) -> impl Future<Output = Result<Price>> {
-    ready(Ok(Price::Fixed { cents }))
+#[step]
+async fn price(cents: u32) -> Result<Price> {
+    Ok(Price::Fixed { cents })
 }
 
 #[step]
@@ -45,8 +46,8 @@ async fn export(session: &str, directory: &str) -> Result<Output> {
 
 fn shop(step: &'static str, cents: u32) -> App {
     App::without_protocol("shop")
-        .workflow("pay", move |ctx: Context| async move { Ok(ctx.step_with(step, charge, cents).await?) })
-        .register(QUOTE, async |ctx: Context, ()| Ok(ctx.step_with("price", price, 5).await.map(drop)?))
+        .workflow("pay", move |ctx: Context| async move { Ok(ctx.run_as(step, CHARGE, cents).await?) })
+        .register(QUOTE, async |ctx: Context, ()| Ok(ctx.run(PRICE, 5).await.map(drop)?))
         .register(STOCK, async |ctx: Context, ()| Ok(ctx.run(COUNT, ()).await.map(drop)?))
         .on_change(OnChange::Report)
         .max_restarts(1)

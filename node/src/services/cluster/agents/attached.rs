@@ -62,7 +62,7 @@ impl Attached {
             && service.holds_lease(&holder.0, holder.1)
             && service.leases.renew(holder.clone(), Instant::now())
         {
-            self.sender.grant(v1::Granted { number, ..service.grant(&service.replica.state(), holder) });
+            self.sender.grant(v1::Granted { number, ..service.grant(&service.replica.machine(), holder) });
         }
     }
 }

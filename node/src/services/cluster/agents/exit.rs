@@ -1,9 +1,10 @@
 //! Ends the lease of an agent whose process has exited, and delays uncordoning a disconnected agent, so that no work is assigned to a dead
 //! one.
 
+use rekindle_model::cluster::leases::Duty;
+use rekindle_model::ids::AgentId;
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::command::{Command, Duty};
-use rekindle_statemachine::ids::AgentId;
+use rekindle_state::entry::EntryCommand;
 use tokio::time::Instant;
 
 use crate::leases::{Holder, Leases};
@@ -16,7 +17,7 @@ pub(super) async fn end_lease(consensus: &Consensus, leases: &Leases, holder: Ho
     leases.revoke(holder.clone(), Instant::now());
     let (agent, instance) = holder;
     // A rejection means that the lease has already ended.
-    consensus.propose(None, Command::ExpireAgent { agent, instance }).await.map(drop)
+    consensus.propose(None, EntryCommand::ExpireAgent { agent, instance }).await.map(drop)
 }
 
 /// Delays an uncordon while the agent holds a lease without being connected: its process may have exited without notice, as those of
@@ -28,8 +29,8 @@ pub(in crate::services) async fn before_uncordon(
 ) -> Result<(), RequestError> {
     consensus.leading()?;
     let instance = {
-        let state = replica.state();
-        state.agent(agent).filter(|_| state.duty(agent) != Duty::Open).map(|known| known.instance)
+        let state = replica.machine();
+        state.state().agent(agent).filter(|_| state.state().duty(agent) != Duty::Open).map(|known| known.instance)
     };
     let Some(instance) = instance.filter(|_| !hub.agents().contains(agent)) else { return Ok(()) };
     let holder = (agent.clone(), instance);

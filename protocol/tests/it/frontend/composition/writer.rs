@@ -1,5 +1,5 @@
 //! Random protocols with families, lanes, pools, quorums, triggers, crashes and on-demand roles. The set of labels is small, so branches
-//! are often ambiguous and many protocols are invalid. The tests of `rekindle-app-core` include this file too.
+//! are often ambiguous and many protocols are invalid. The tests of `rekindle-agent-core` include this file too.
 
 /// A source, and the size of its family `W`. `below` returns a random number below its argument.
 pub(crate) fn source(below: &mut dyn FnMut(usize) -> usize) -> (String, u16) {
