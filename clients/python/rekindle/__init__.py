@@ -15,6 +15,8 @@ if _sys.hexversion < 0x030A0000:
 
 from . import typed as typed
 from .allowed import AllowedMessage
+from .app import API_VARIABLE as _API_VARIABLE
+from .app import STORED_BUNDLE_VARIABLE as _STORED_BUNDLE_VARIABLE
 from .callbacks import CallbackRequest
 from .children import Child
 from .codecs.custom import register_codec
@@ -72,11 +74,16 @@ from .worker.scope import current, labels
 from .worker.steps import heartbeat, idempotency_key, last_heartbeat, remaining_time, step_attempt, step_cancelled
 from .workflows import Protocol
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"
 
 # Stubs that users generate from the .proto files form the package `rekindle.v1`, which this package would otherwise
 # hide.
 __path__ += [_os.path.join(_p, "rekindle") for _p in _sys.path if _os.path.isdir(_os.path.join(_p, "rekindle", "v1"))]
+
+if _STORED_BUNDLE_VARIABLE in _os.environ and _API_VARIABLE not in _os.environ:
+    from .worker.released import programs as _programs
+
+    _programs.install()
 
 # Workers must start without importing gRPC.
 _LAZY = {

@@ -56,7 +56,7 @@ def _dispatch(arguments: list[str]) -> None:
     worker = commands.add_parser("worker", help="serve an app from this process until SIGTERM")
     worker.add_argument("file", metavar="APP", help="FILE, FILE:VARIABLE or MODULE:VARIABLE")
     worker.add_argument("--version", help="the version of this code, such as the tag of its image")
-    worker.add_argument("--role", "--roles", action="append", default=[], help="serve only this role; can be repeated")
+    worker.add_argument("--role", action="append", default=[], help="serve only this role; can be repeated")
     worker.add_argument("--grace", default="25s", help="how long running steps may take to finish at the end")
     worker.add_argument(
         "--max-steps",

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
-from . import codecs, confinement, editions, flow, preloading, replication, source_files, workflows
+from . import codecs, confinement, flow, preloading, replication, source_files, workflows
 from .durations import Duration, milliseconds
 from .errors import AppError
 from .hooks import Around, Hook, Hooks, around
@@ -28,6 +28,11 @@ if TYPE_CHECKING:
 RoleFunction = TypeVar("RoleFunction", bound=Callable[..., Awaitable[Any]])
 HookFunction = TypeVar("HookFunction", bound=Hook)
 SameApp = TypeVar("SameApp", bound="App")
+
+API_VARIABLE = "REKINDLE_SDK_API"
+"""Tells a hosted worker which API its bundle was written for. The manifests of releases up to 0.9.0 lack it."""
+STORED_BUNDLE_VARIABLE = "_REKINDLE_STORED_BUNDLE"
+"""The worker of such a bundle sets it for its child processes, which may import the bundle again."""
 
 
 class App:
@@ -75,6 +80,9 @@ class App:
         processes: The default for `role`.
     """
 
+    _stored_edition: int | None = None
+    """1 or 2, if a bundle of an earlier release asks for those rules."""
+
     def __init__(
         self,
         name: str,
@@ -99,7 +107,6 @@ class App:
         record_arguments: bool = True,
         record_prompts: bool = True,
         spread: bool | str = False,
-        edition: Literal[3] | None = None,
         compensate_with: Reading | None = None,
         on_orphan: Literal["pause", "report"] | None = None,
         on_change: Literal["pause", "report"] | None = None,
@@ -141,7 +148,6 @@ class App:
         self.role_hooks: list[Around] = []
         durations = {"timeout": timeout, "keep": keep, "evict_after": evict_after, "abort_timeout": abort_timeout}
         durations |= {"stall_timeout": stall_timeout, "claim_timeout": claim_timeout, "takeover": takeover}
-        self._stored_edition = editions.check(edition)
         _check_choice("on_orphan", on_orphan, "pause", "report")
         _check_choice("on_change", on_change, "pause", "report")
         _check_choice("compensate_with", compensate_with, "live", "recorded")
@@ -486,22 +492,20 @@ class App:
 
     def manifest(self, file: str | os.PathLike[str]) -> dict[str, Any]:
         """Describes the app for the cluster. `file` is the Python file that workers load."""
-        for app in (self, *self.workflows.values()):
-            if app._stored_edition is not None:
-                raise AppError(editions.refusal(app.name, app._stored_edition))
         directory, filename = os.path.split(os.path.abspath(file))
         own = self._protocol_keys(directory) if self.has_protocol else {}
         roles = [name for app in (self, *self.workflows.values()) for name in app.roles]
         self.load_hooks.check(roles)
         self.recovery_hooks.check(roles)
         workflows = {name: app._protocol_keys(directory) | app.settings for name, app in self.workflows.items()}
+        variables = {API_VARIABLE: "1", preloading.VARIABLE: ",".join(self.preloaded_modules) or None}
         return {
             "name": self.name,
             "command": [sys.executable, "-m", "rekindle", "worker", filename],
             **own,
             **_present(include=self._includes or None, workflows=workflows or None),
             **self.settings,
-            "environment": self.settings["environment"] | _present(**{preloading.VARIABLE: ",".join(self.preloaded_modules) or None}),
+            "environment": self.settings["environment"] | _present(**variables),
             "schedules": self._schedules,
         }
 

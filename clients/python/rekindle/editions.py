@@ -1,4 +1,4 @@
-"""Reads what releases up to 0.8.0 stored for apps of editions 1 and 2: their journals, and the option in their bundles.
+"""Reads what releases up to 0.8.0 stored for apps of editions 1 and 2: their journals, and the rules that their bundles ask for.
 
 No other file of the SDK compares editions.
 """
@@ -8,8 +8,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 from dataclasses import dataclass, fields
-
-from .errors import AppError
 
 _SWITCH = "_REKINDLE_JOURNAL_EDITION"
 """Lets the project's tests write journals of the earlier format."""
@@ -44,17 +42,6 @@ class Rules:
 CURRENT = Rules(*[True] * len(fields(Rules)))
 EARLIER = Rules(*[False] * len(fields(Rules)))
 """Of a journal without the memo of `worker.replay.upgrade`."""
-
-
-def check(edition: object) -> int | None:
-    """Returns the option if it asks for the earlier rules. Such an app imports, because stored bundles contain it.
-
-    Raises:
-        AppError: No release has accepted the value.
-    """
-    if edition is not None and (type(edition) is not int or edition not in (1, 2, 3)):
-        raise AppError(f"`edition={edition!r}` is not an option: remove it")
-    return edition if edition in (1, 2) else None
 
 
 def refusal(app: str, edition: int) -> str:

@@ -110,7 +110,10 @@ class OutcomeUnknown(StepError):
 
 
 class NotExecuted(RekindleError):
-    """Raise this in a step's `unknown=` lookup if the effect did not happen. The step then runs."""
+    """Raise this in a step's `unknown=` lookup if the effect did not happen. The step then runs.
+
+    If the step itself raises it, the attempt is a plain failure, even if a lost connection has caused it.
+    """
 
     code = "NOT_EXECUTED"
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import re
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -28,6 +27,8 @@ HEDGE = "__rekindle_hedge__"
 """Passes that option of `rekindle.step`."""
 DECORATED = "__rekindle_limit__"
 """The keyword by which `rekindle.step` passes its tuple of `Permit`s, apart from the function's own arguments."""
+Options = tuple[str, Any, bool]
+"""A step's limits as a field of the `step` frame, its `heartbeat_timeout` and its `hedge`."""
 
 _RATE = re.compile(r"\s*(\d+)\s*/\s*([\d.]*)\s*([a-z]+)\s*")
 _MAX_COUNT = (1 << 32) - 1
@@ -56,44 +57,36 @@ def _rate(name: str, rate: object) -> dict[str, int]:
     return {"count": int(match[1]), "period_ms": period_ms}
 
 
-def take_limit(
-    declared: Mapping[str, object],
-    step: str,
-    function: Callable[..., Any],
-    args: tuple[Any, ...],
-    kwargs: dict[str, Any],
-) -> str:
-    """Removes a step's `limit` and `limit_key` from `kwargs`, and returns them as a field of the `step` frame."""
+def take_options(
+    declared: Mapping[str, object], step: str, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
+) -> Options:
+    """Removes a step's limits, `heartbeat_timeout` and `hedge` from `kwargs`. The call of a decorated step keeps those keywords."""
     if DECORATED in kwargs:
-        named = kwargs.pop(DECORATED)
-    elif _names_limit(declared, function, kwargs):
-        named = permits.named(kwargs.pop("limit"), kwargs.pop("limit_key", None))
-    else:
-        return ""
-    return permits.frame_field(named, declared, step, args, kwargs)
+        limits = kwargs.pop(DECORATED)
+        heartbeat_timeout, hedge = kwargs.pop(HEARTBEAT_TIMEOUT, None), kwargs.pop(HEDGE, False)
+        return permits.frame_field(limits, declared, step, args, kwargs) if limits else "", heartbeat_timeout, hedge
+    heartbeat_timeout, hedge = kwargs.pop("heartbeat_timeout", None), check_hedge(kwargs.pop("hedge", False))
+    if not _names_limits(limit := kwargs.get("limit")):
+        return "", heartbeat_timeout, hedge
+    name = getattr(function, "__name__", "function")
+    if isinstance(limit, list | tuple) and not limit:
+        raise UsageError(
+            f"step `{step}`: an empty `limit` may be an option of the step or an argument of its function; "
+            f"omit it if the step has no limit, or pass it to the function with `functools.partial({name}, limit={limit!r})`"
+        )
+    limits = permits.named(kwargs.pop("limit"), kwargs.pop("limit_key", None))
+    try:
+        return permits.frame_field(limits, declared, step, args, kwargs), heartbeat_timeout, hedge
+    except UsageError as error:
+        if isinstance(limit, str) and limit not in declared:
+            raise UsageError(f"{error}, or pass it to the function with `functools.partial({name}, limit={limit!r})`") from None
+        raise
 
 
-def _names_limit(declared: Mapping[str, object], function: Callable[..., Any], kwargs: Mapping[str, Any]) -> bool:
-    """`limit` is also a common parameter of step functions, which keep getting it unless it names a declared limit."""
-    limit = kwargs.get("limit")
+def _names_limits(limit: object) -> bool:
+    """Any other value, such as a number of rows, is for the step's function."""
     items = limit if isinstance(limit, list | tuple) else (limit,)
-    if any(isinstance(item, permits.Permit) or (isinstance(item, str) and item in declared) for item in items):
-        return True
-    return isinstance(limit, str | list | tuple) and _refuses(function, "limit")
-
-
-def take_heartbeat_timeout(function: Callable[..., Any], kwargs: dict[str, Any]) -> Any:
-    """Removes that option from `kwargs`. A function that accepts the keyword keeps getting it."""
-    if "heartbeat_timeout" in kwargs and HEARTBEAT_TIMEOUT not in kwargs and _refuses(function, "heartbeat_timeout"):
-        return kwargs.pop("heartbeat_timeout")
-    return kwargs.pop(HEARTBEAT_TIMEOUT, None)
-
-
-def take_hedge(function: Callable[..., Any], kwargs: dict[str, Any]) -> bool:
-    """Removes that option from `kwargs`. A function that accepts the keyword keeps getting it, and so does a wrapper."""
-    if "hedge" in kwargs and DECORATED not in kwargs and _refuses(function, "hedge", follow_wrapped=False):
-        return check_hedge(kwargs.pop("hedge"))
-    return bool(kwargs.pop(HEDGE, False))
+    return not items or any(isinstance(item, str | permits.Permit) for item in items)
 
 
 def check_hedge(hedge: object) -> bool:
@@ -101,16 +94,6 @@ def check_hedge(hedge: object) -> bool:
     if not isinstance(hedge, bool):
         raise UsageError(f"`hedge` must be True or False, but is {hedge!r}")
     return hedge
-
-
-def _refuses(function: Callable[..., Any], keyword: str, follow_wrapped: bool = True) -> bool:
-    try:
-        inspect.signature(function, follow_wrapped=follow_wrapped).bind_partial(**{keyword: None})
-    except TypeError:
-        return True
-    except ValueError:
-        pass
-    return False
 
 
 def check_priority(priority: object, error: Callable[[str], Exception]) -> int:

@@ -18,7 +18,8 @@ _URL_PASSWORD = re.compile(r"://[^:/@]*:([^/]+)@")
 _SHAPES = (r"sk-(?<!\wsk-)[\w-]{16,}", r"Bearer [\w.~+/=-]{16,}")
 # Read before the app can remove them from its environment.
 _DECLARED = [os.environ.get(name, "") for name in os.environ.get("REKINDLE_SECRET_NAMES", "").split(",") if name]
-HAS_NUMERIC_SECRET = any(value and not value.strip("0123456789.+-e") for value in _DECLARED)
+NUMERIC_SECRETS = tuple(value for value in _DECLARED if value and not value.strip("0123456789.+-e"))
+HAS_NUMERIC_SECRET = bool(NUMERIC_SECRETS)
 """A declared secret could match a part of a number. The agent's mask spares numbers only in plain JSON."""
 # Comparing the encoded variables takes a hundredth of the time of decoding them.
 _VARIABLES: Mapping[Any, Any] = getattr(os.environ, "_data", os.environ)
@@ -59,6 +60,16 @@ def masked(text: str) -> str:
     if _mask is None or _mask.variables != _VARIABLES:
         _mask = _Mask(_mask.values if _mask else frozenset(_DECLARED))
     return _mask.apply(text) if _mask.hint.search(text) else text
+
+
+def declares_secrets() -> bool:
+    """Whether `has_declared_secret` can be true."""
+    return bool(_DECLARED)
+
+
+def has_declared_secret(data: bytes) -> bool:
+    """Whether the agent would mask a part of it."""
+    return any(os.fsencode(spelling) in data for value in _DECLARED for spelling in _spellings(value))
 
 
 def _credentials() -> Iterator[str]:

@@ -36,7 +36,6 @@ class _OfApp(_Common, total=False):
     record_arguments: bool
     record_prompts: bool
     spread: bool | str
-    edition: Literal[3] | None
     compensate_with: Reading | None
     on_orphan: Literal["pause", "report"] | None
     on_change: Literal["pause", "report"] | None

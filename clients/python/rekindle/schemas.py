@@ -13,7 +13,7 @@ from datetime import date, datetime, time, timedelta
 from enum import Enum
 from typing import Any, get_args, get_origin
 
-from .codecs import custom
+from .codecs import attrs_classes, custom
 from .codecs.plain import TEXT_TYPES, lineage
 
 Schema = dict[str, Any]
@@ -83,6 +83,8 @@ def json_schema(annotation: Any, outer: tuple[Any, ...] = (), *, is_complete: bo
         return _choice(list(origin))
     if dataclasses.is_dataclass(origin) or hasattr(origin, "__required_keys__") or hasattr(origin, "_fields"):
         return _record(origin, inner)
+    if attrs_classes.fields(origin) is not None:
+        return _record(origin, inner)
     if scalar := next((schema for cls, schema in _SCALARS if issubclass(origin, cls)), None):
         return dict(scalar)
     if lineage(origin) & TEXT_TYPES:
@@ -130,6 +132,8 @@ def _record(cls: Any, inner: abc.Callable[[Any], Schema]) -> Schema:
         fields = [field for field in dataclasses.fields(cls) if field.init]
         names = [field.name for field in fields]
         required = [field.name for field in fields if field.default is dataclasses.MISSING is field.default_factory]
+    elif (declared := attrs_classes.fields(cls)) is not None:
+        names, required = [name for name, it in declared.items() if it.init], [name for name, it in declared.items() if it.is_required]
     elif hasattr(cls, "_fields"):
         names, required = cls._fields, [name for name in cls._fields if name not in cls._field_defaults]
     else:

@@ -104,8 +104,7 @@ def add(parent: App, name: str, protocol: Protocol | str | os.PathLike[str] | No
     app._role_defaults = parent._role_defaults | app._role_defaults
     if app.inherit_priority is None:
         app.inherit_priority = parent.inherit_priority
-    if options.get("edition") is None:
-        app._stored_edition = parent._stored_edition
+    vars(app).setdefault("_stored_edition", parent._stored_edition)
     if "cancel_grace" not in options:
         app.cancel_grace_ms = parent.cancel_grace_ms
     parent.workflows[name] = app
@@ -141,5 +140,4 @@ def _keywords(function: Callable[..., Any]) -> list[str]:
 
 def _check_options(name: str, options: Mapping[str, Any], known: list[str]) -> None:
     if unknown := [option for option in options if option not in known]:
-        listed = ", ".join(option for option in known if option != "edition")
-        raise AppError(f"workflow `{name}` has no option `{unknown[0]}`; its options are {listed}")
+        raise AppError(f"workflow `{name}` has no option `{unknown[0]}`; its options are {', '.join(known)}")

@@ -12,10 +12,11 @@ MANUAL = Path(__file__).parents[3] / "docs/reference/python-sdk.md"
 ALLOWED = {
     "syntax trees": "codecs/functions roles serving/default_version worker/released/hash_order worker/replay/checkpoints/loops "
     "worker/replay/checkpoints/outlines lint/calls lint/expressions lint/frames lint/loops lint/operators "
-    "lint/patterns lint/sources lint/statements worker/replay/sources/sharing worker/values/assignments worker/values/usage",
+    "lint/patterns lint/sources lint/statements worker/replay/sources/sharing worker/values/assignments "
+    "worker/values/loop_variables worker/values/usage",
     "frames": "app serving/roles source_files workflows worker/diagnostics/debugger worker/diagnostics/watchdog "
     "worker/steps/timer_markers worker/replay/places worker/replay/primitives worker/transport/introspection "
-    "worker/replay/sources/callers worker/replay/sources/sharing worker/values/cursors",
+    "worker/released/programs worker/replay/sources/callers worker/replay/sources/sharing worker/values/cursors",
     "ctypes": "codecs/sets worker/replay/sources/interception worker/transport/mappings",
 }
 # For each file, the names under which the manual lists its patches.
@@ -38,8 +39,8 @@ PATCHES = {
 }
 # These use `setattr` or `vars` only to store data, or on objects that they have created.
 ASSIGNMENTS = (
-    "ai/failures codecs/exceptions codecs/functions connections langgraph/policies langgraph/tasks steps "
-    "testing/runner worker/steps/snapshots worker/template/identity workflows"
+    "ai/failures codecs/exceptions codecs/functions codecs/sharing connections langgraph/policies langgraph/tasks steps "
+    "testing/runner worker/released/programs worker/steps/snapshots worker/template/identity workflows"
 )
 
 MODULES = {"ast": "syntax trees", "dis": "syntax trees", "tokenize": "syntax trees", "ctypes": "ctypes"}

@@ -22,7 +22,7 @@ LAYERS = {
     "steps": "worker.steps worker.stopping worker.released",
     "diagnostics": "worker.diagnostics",
     "api": "",
-    "instance": "worker",
+    "instance": "worker worker.released.programs",
     "entry points": "__init__ __main__ ai langgraph lint mcp openai_agents pydantic_ai serving sql steps testing",
 }
 

@@ -8,8 +8,8 @@ import warnings
 from importlib import metadata
 
 SUPPORTED = {
-    "pydantic-ai": {"pydantic-ai-slim": ("2.84", "2.86")},
-    "openai-agents": {"openai-agents": ("0.30", "0.31")},
+    "pydantic-ai": {"pydantic-ai-slim": ("2.84", "2.87")},
+    "openai-agents": {"openai-agents": ("0.30", "0.33")},
     "langgraph": {
         "langchain-core": ("1.9", "2"),
         "langgraph": ("1.3.6", "1.4"),

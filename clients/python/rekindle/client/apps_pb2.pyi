@@ -350,12 +350,14 @@ class SessionGroup(_message.Message):
     def __init__(self, name: _Optional[str] = ..., count: _Optional[int] = ..., sessions: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CheckedSession(_message.Message):
-    __slots__ = ("id", "reason")
+    __slots__ = ("id", "reason", "needs_patch")
     ID_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    NEEDS_PATCH_FIELD_NUMBER: _ClassVar[int]
     id: str
     reason: str
-    def __init__(self, id: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
+    needs_patch: bool
+    def __init__(self, id: _Optional[str] = ..., reason: _Optional[str] = ..., needs_patch: _Optional[bool] = ...) -> None: ...
 
 class ListAppsRequest(_message.Message):
     __slots__ = ()

@@ -110,11 +110,6 @@ class SessionInfo:
     paused_descendant: str | None = None
     """The oldest of its descendants that has a pause of its own."""
 
-    @property
-    def state(self) -> Status:
-        """The same as `status`."""
-        return self.status
-
     def __eq__(self, other: object) -> bool:
         if isinstance(other, str):
             return self.status == other

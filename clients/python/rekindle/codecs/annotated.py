@@ -18,7 +18,7 @@ from typing import Any, get_args, get_origin
 
 from ..durations import seconds
 from ..errors import PayloadError, summary
-from . import custom, digits, plain, zones
+from . import attrs_classes, custom, digits, plain, zones
 from .envelope import Body
 from .plain import TEXT_TYPES, lineage
 
@@ -125,6 +125,8 @@ def _build(annotation: Any, strict: Strictness) -> Decoder:
     if hasattr(origin, "__get_pydantic_core_schema__") or hasattr(origin, "__pydantic_validator__"):
         return _pydantic(annotation)
     if dataclasses.is_dataclass(origin) or hasattr(origin, "__required_keys__") or hasattr(origin, "_fields"):
+        return _record(origin, arguments, strict)
+    if attrs_classes.fields(origin) is not None:
         return _record(origin, arguments, strict)
     if origin is tuple:
         return _tuple(arguments, strict)
@@ -337,10 +339,11 @@ def _substitute(annotation: Any, bound: dict[Any, Any]) -> Any:
 
 
 def _record(cls: Any, arguments: tuple[Any, ...], strict: Strictness) -> Decoder:
-    """Decodes a dataclass, a TypedDict or a named tuple."""
+    """Decodes a dataclass, an attrs class, a TypedDict or a named tuple."""
     positional: tuple[str, ...] = cls._fields if issubclass(cls, tuple) else ()
     computed: list[str] = []
     scalars: dict[str, type] = {}
+    of_attrs = attrs_classes.fields(cls)
 
     # Resolved on first use, because a type may refer to itself.
     @cache
@@ -353,6 +356,10 @@ def _record(cls: Any, arguments: tuple[Any, ...], strict: Strictness) -> Decoder
         if positional:
             hints = {name: hints.get(name, Any) for name in positional}
             required = [name for name in positional if name not in cls._field_defaults]
+        elif of_attrs is not None:
+            hints = {name: hints.get(name, field.type) for name, field in of_attrs.items()}
+            computed.extend(name for name, field in of_attrs.items() if not field.init)
+            required = [name for name, field in of_attrs.items() if field.is_required]
         elif hasattr(cls, "__dataclass_fields__"):
             fields = [field for name, field in cls.__dataclass_fields__.items() if name in hints]
             hints = {field.name: hints[field.name] for field in fields}
@@ -387,7 +394,7 @@ def _record(cls: Any, arguments: tuple[Any, ...], strict: Strictness) -> Decoder
                 fields[name] = _at(name, decoders[name], item)
         later = [(name, fields.pop(name)) for name in computed if name in fields] if computed else ()
         try:
-            record = cls(**fields)
+            record = cls(**({of_attrs[name].parameter: item for name, item in fields.items()} if of_attrs else fields))
         except Exception as error:
             raise _Mismatch(f"{cls.__name__} rejects the value: {summary(error)}") from None
         for name, item in later:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import math
+import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from importlib import import_module
@@ -86,7 +87,11 @@ class Writer:
         self.substitute = substitute
         self.set_order = set_order
         self.is_for_digest = False
+        self.is_as_digested = False
+        self.stores_secrets = True
         self.table_levels = 0
+        self.masked_digits: Sequence[str] = ()
+        """The agent's mask would damage a number that contains one of them."""
         self.has_registered_codec = False
         self.has_zones = False
         self.is_in_codec = False
@@ -131,6 +136,9 @@ class Writer:
 
     def number(self, value: float) -> Any:
         """Returns an int or float, or a placeholder if JSON parsers would reject it."""
+        if self.masked_digits and (isinstance(value, float) or value.bit_length() < 2000) and any(it in repr(value) for it in self.masked_digits):
+            kind, text = ("int", hex(value)) if isinstance(value, int) else ("float", repr(value))
+            return self.tag(kind, re.sub(r"(?<=\d)(?=\d)", "_", text))
         if isinstance(value, int):
             return value if value.bit_length() < 2000 else self.tag("int", hex(value))
         return value if math.isfinite(value) else self.tag("float", float.__repr__(value))

@@ -4,7 +4,9 @@ encoded.
 Decoding imports the classes that a value names, so it is only used for values that the same role encoded.
 
 A *table* stores a long list by columns, so that it names each class once and its loops run in C. It consists of calls such as
-`list(map(_object, repeat(name), rows, ...))`, which earlier releases decode too, so `_object` and `_state` cannot move.
+`list(map(_object, repeat(name), rows, ...))`, which earlier releases decode too, so `_object` and `_state` cannot move. Nor can `decode`, which a stored secret names.
+
+A value with shared references is stored as `operator.getitem([value, plan], 0)`, of which earlier releases get the copies. See `sharing`.
 """
 
 from __future__ import annotations
@@ -23,18 +25,20 @@ from math import inf, isfinite
 from operator import attrgetter, countOf, iadd, setitem
 from typing import Any
 
+from .. import masking
 from ..errors import PayloadError, summary
-from . import custom, enums, envelope, exceptions, generics, paths, sets, state
+from . import attrs_classes, custom, enums, envelope, exceptions, generics, paths, sets, sharing, state
 from .custom.codec import Codec
 from .envelope import JSON, TAG, Body, Encoded, Substitute, Writer
 from .fields import absent, complete, complete_model, complete_tuple, undeclared
-from .plain import TEXT_TYPES, lineage, unsupported
+from .plain import TEXT_TYPES, is_secret, lineage, unsupported
 from .references import Rebuilt, name_of, resolve, variable_of
 
 EXACT = "application/vnd.rekindle.exact"
 
 _IMMUTABLE_TYPE, _HEAP_TYPE = 1 << 8, 1 << 9
 _TEXT = frozenset({str})
+_WITH_PLAN = "operator:getitem"
 _MIN_ROWS = 32
 _MAX_TABLE_LEVELS = 12
 """Each nests the document about twelve times as deep as a dict does, and a replay must not run out of stack."""
@@ -60,12 +64,18 @@ def encode(
     member_names: bool = True,
     is_for_digest: bool = False,
     tables: bool = False,
+    plan: bytes | None = None,
+    is_as_digested: bool = False,
+    stores_secrets: bool = True,
 ) -> Encoded:
     """Encodes a value with its types. With `set_order`, its sets also keep their order.
 
     A digest that is stored needs `notes=False`, to equal that of earlier releases. With `member_names=False`, the result
     is that of release 0.5, which had notes, but only the values of enums. With `is_for_digest`, a value is refused if its
-    codec gives it another encoding each time. `tables` is faster, but excludes `set_order`.
+    codec gives it another encoding each time. `tables` is faster, but excludes `set_order`. `plan` is from `sharing.plan`.
+
+    Stored digests depend on attrs classes and secrets having no encoding. `is_as_digested` refuses them, as do
+    `notes=False` and `member_names=False`. `stores_secrets=False` refuses only secrets.
 
     Raises:
         PayloadError: It would not come back equal and of the same type.
@@ -73,21 +83,41 @@ def encode(
     if value is None:
         return "", ()
     try:
-        if is_json((value,), _MIN_ROWS if tables else inf):
+        if plan is None and is_json((value,), _MIN_ROWS if tables else inf):
             return JSON, (envelope.dump(value),)
         writer = Writer(set_order, substitute, notes)
         writer.names_members &= member_names
         writer.is_for_digest = is_for_digest
+        writer.is_as_digested = is_as_digested or not writer.names_members
+        writer.stores_secrets = stores_secrets
         writer.table_levels = _MAX_TABLE_LEVELS if tables else 0
-        return writer.finish(EXACT, envelope.dump(_walk(value, writer)))
+        writer.masked_digits = () if plan is None else masking.NUMERIC_SECRETS
+        document = _walk(value, writer)
+        if plan is not None:
+            document = writer.call(_WITH_PLAN, [document, writer.buffer("bytes", plan)], 0)
+        return writer.finish(EXACT, envelope.dump(document))
     except RecursionError:
         if tables:
-            return encode(value, set_order, substitute, notes, member_names, is_for_digest)
+            return encode(value, set_order, substitute, notes, member_names, is_for_digest, plan=plan, is_as_digested=is_as_digested, stores_secrets=stores_secrets)
         raise PayloadError("cannot encode a value that contains itself or is nested too deeply") from None
     except PayloadError:
         raise
     except Exception as error:
         raise PayloadError(f"cannot encode a value of type `{type(value).__qualname__}`: {summary(error)}") from None
+
+
+def encode_shared(value: Any, set_order: bool = False, tables: bool = False, parts: Any = None) -> Encoded:
+    """Like `encode`, but two references to one object are decoded as one object.
+
+    `parts` is a dict with some entries of `value`, if only those can have such references.
+    """
+    try:
+        plan = None if type(value) in state.SCALARS else sharing.plan(value if parts is None else parts)
+    except RuntimeError as error:
+        # It is nested too deeply, or another thread is changing it.
+        encode(value)
+        raise PayloadError(f"cannot encode a value of type `{type(value).__qualname__}`: {summary(error)}") from None
+    return encode(value, set_order, tables=tables, plan=plan)
 
 
 def decode(content_type: str, body: Body) -> Any:
@@ -342,9 +372,39 @@ def _builtin_base(cls: type) -> type | None:
 
 
 def _dataclass(value: Any, writer: Writer) -> Any:
-    attributes = state.recorded(value)
+    return _record(value, state.recorded(value), writer)
+
+
+def _record(value: Any, attributes: dict[str, Any], writer: Writer) -> Any:
     tag = writer.tag("object", name_of(type(value)), _walk(attributes, writer))
     return _noted(tag, writer, unset=absent(type(value), attributes) + undeclared(type(value), attributes))
+
+
+def _attrs(value: Any, writer: Writer) -> Any:
+    """It may be a client with a token, so a saved call leaves it to the `substitute`."""
+    if writer.is_as_digested or writer.substitute is not None:
+        raise unsupported(type(value))
+    return _record(value, state.of(value), writer)
+
+
+def _secret(value: Any, writer: Writer) -> Any:
+    """Its content is in a buffer, because tools show the document. A saved call leaves it to the `substitute`."""
+    if writer.is_as_digested or writer.substitute is not None or not writer.stores_secrets:
+        raise unsupported(type(value))
+    content_type, body = unmasked(value, encode(value.get_secret_value()))
+    return writer.call(name_of(type(value)), writer.call(name_of(decode), content_type, writer.buffer("bytes", body)))
+
+
+def unmasked(value: object, encoded: Encoded) -> tuple[str, bytes]:
+    """Joins the encoding of a value.
+
+    Raises:
+        PayloadError: The agent would replace a part of it with asterisks.
+    """
+    content_type, body = envelope.join(encoded)
+    if masking.has_declared_secret(body):
+        raise PayloadError(f"a `{type(value).__name__}` has one of the app's declared secrets, which are never stored: read it in the step that needs it")
+    return content_type, body
 
 
 def _model(value: Any, writer: Writer) -> Any:
@@ -461,10 +521,14 @@ def _encoder(cls: type) -> Encoder:
         return _call(lambda value: [value.key])
     if "pydantic_core.TzInfo" in names:
         return lambda value, writer: _walk(timezone(value.utcoffset(None)), writer)
+    if is_secret(cls):
+        return _secret
     if package in ("pydantic", "pydantic_core"):
         return _pydantic_value
     if (base := _builtin_base(cls)) is not None:
         return _subclass(base)
+    if attrs_classes.fields(cls) is not None:
+        return _attrs
     raise unsupported(cls)
 
 
@@ -496,6 +560,8 @@ def _build_call(name: str, arguments: Any) -> Any:
         return _Rows(arguments[1])
     if name == "builtins:map" and (build := {_object: _objects, _state: _states}.get(arguments[0])) and type(arguments[2]) is _Rows:
         return build(next(arguments[1]), arguments[2], next(arguments[3]))
+    if name == _WITH_PLAN:
+        return sharing.restore(*arguments[0])
     if name in paths.FOREIGN_NAMES:
         return paths.restore(*arguments)
     value = resolve(name)(*arguments)

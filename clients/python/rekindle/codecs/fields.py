@@ -22,6 +22,7 @@ from typing import Any
 from zlib import crc32
 
 from ..errors import PayloadError
+from . import attrs_classes
 
 # Two calls in a row may agree, although a later replay would not.
 _UNSTABLE_CALLS = frozenset(
@@ -58,8 +59,9 @@ def aliases(field: Any) -> list[str]:
 
 
 def undeclared(cls: Any, attributes: Collection[str]) -> list[str]:
-    """The notes for the attributes of a dataclass that are not among its fields."""
-    return [f"+{name}" for name in attributes if name not in cls.__dataclass_fields__]
+    """The notes for the attributes of a dataclass or an attrs class that are not among its fields."""
+    declared = cls.__dataclass_fields__ if dataclasses.is_dataclass(cls) else _declared(cls)
+    return [f"+{name}" for name in attributes if name not in declared]
 
 
 def absent(cls: type, attributes: Collection[str]) -> list[str]:
@@ -75,7 +77,7 @@ def complete(
     if not added:
         return attributes
     lost = [name for name in attributes if f"+{name}" not in unset and _was_field(cls, name)]
-    if not dataclasses.is_dataclass(cls) and not model_fields(cls):
+    if not dataclasses.is_dataclass(cls) and not model_fields(cls) and attrs_classes.fields(cls) is None:
         constructed = _constructed(cls, attributes, arguments, added)
         kept = [repr(value) for value in constructed.values()]
         _refuse_loss(cls, [name for name in lost if repr(attributes[name]) not in kept], list(constructed))
@@ -135,7 +137,7 @@ def _was_field(cls: Any, name: str) -> bool:
     """Whether a recorded attribute is neither a field of the class, nor something else that the class still sets."""
     if name in _declared(cls) or name.startswith("__") or isinstance(getattr(cls, name, None), cached_property):
         return False
-    methods = (vars(base).get(method) for base in cls.__mro__ for method in ("__init__", "__post_init__"))
+    methods = (vars(base).get(method) for base in cls.__mro__ for method in ("__init__", "__post_init__", "__attrs_post_init__"))
     codes = [method.__code__ for method in methods if inspect.isfunction(method)]
     return not any(name in (*code.co_names, *code.co_consts) for code in codes)
 
@@ -158,6 +160,8 @@ def _migrated(cls: Any, values: dict[str, Any], lost: list[str], added: list[str
 def _declared(cls: Any) -> tuple[str, ...]:
     if dataclasses.is_dataclass(cls):
         return tuple(field.name for field in dataclasses.fields(cls))
+    if (declared := attrs_classes.fields(cls)) is not None:
+        return tuple(declared)
     optional = (parameter.name for parameter in _parameters(cls) if parameter.default is not parameter.empty)
     return tuple(model_fields(cls) or optional)
 
@@ -177,9 +181,9 @@ def _is_required(field: Any) -> bool:
 
 
 def _dataclass_default(cls: Any, name: str) -> dict[str, Any]:
-    field = cls.__dataclass_fields__[name]
-    if not field.init and name in _names_in(getattr(cls, "__post_init__", None)):
-        raise _refusal(cls, f"lacks the field `{name}`, which `__post_init__` computes", "make it a property")
+    field, hook = (cls.__dataclass_fields__[name], "__post_init__") if dataclasses.is_dataclass(cls) else (_attrs_field(cls, name), "__attrs_post_init__")
+    if not field.init and name in _names_in(getattr(cls, hook, None)):
+        raise _refusal(cls, f"lacks the field `{name}`, which `{hook}` computes", "make it a property")
     if field.default is not dataclasses.MISSING:
         return {name: field.default}
     if field.default_factory is not dataclasses.MISSING:
@@ -187,6 +191,13 @@ def _dataclass_default(cls: Any, name: str) -> dict[str, Any]:
     if field.init:
         raise _required(cls, name)
     return {}
+
+
+def _attrs_field(cls: Any, name: str) -> attrs_classes.Field:
+    field = (attrs_classes.fields(cls) or {})[name]
+    if field.is_default_computed:
+        raise _refusal(cls, f"lacks the field `{name}`, whose default only the constructor can compute", "use a constant default without a converter")
+    return field
 
 
 def _model_default(cls: Any, name: str, values: dict[str, Any]) -> dict[str, Any]:

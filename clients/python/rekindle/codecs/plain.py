@@ -15,7 +15,7 @@ from typing import Any
 from zlib import crc32
 
 from ..errors import PayloadError, summary
-from . import custom, envelope, zones
+from . import attrs_classes, custom, envelope, zones
 from .custom.codec import Codec
 from .envelope import JSON, TAG, Body, Encoded, Part, Writer, dump_pieces
 
@@ -162,6 +162,11 @@ def lineage(cls: type) -> set[str]:
     return {f"{base.__module__.partition('.')[0]}.{base.__name__}" for base in cls.__mro__}
 
 
+def is_secret(cls: type) -> bool:
+    """Whether it is one of pydantic's classes whose content is never shown."""
+    return not lineage(cls).isdisjoint(("pydantic.SecretStr", "pydantic.SecretBytes", "pydantic.Secret"))
+
+
 def _normalise(value: Any, writer: Writer) -> Any:
     if value is None or isinstance(value, str | bool):
         return value
@@ -231,7 +236,14 @@ def _converter(cls: type) -> Callable[[Any, Writer], Any]:
         return lambda value, _: list(value)
     if issubclass(cls, Set):
         return lambda value, _: _sorted(value)
-    # pydantic would replace a secret with asterisks.
+    if (declared := attrs_classes.fields(cls)) is not None:
+        return lambda value, _: {name: getattr(value, name) for name in declared if hasattr(value, name)}
+    if is_secret(cls):
+        raise PayloadError(
+            f"a `{cls.__name__}` cannot be in an input, result, message, signal or output, because those are shown: "
+            "let the step that needs the secret load it"
+        )
+    # pydantic would replace any other secret with asterisks.
     if cls.__module__.startswith("pydantic") and not hasattr(cls, "get_secret_value"):
         from pydantic_core import to_jsonable_python
 
@@ -301,5 +313,5 @@ def unsupported(cls: type) -> PayloadError:
     """The error for a value that no encoding supports."""
     return PayloadError(
         f"cannot encode a value of type `{cls.__module__}.{cls.__qualname__}`: "
-        "use JSON values, containers, dataclasses, pydantic models, bytes or numpy arrays, or `rekindle.register_codec`"
+        "use JSON values, containers, dataclasses, attrs classes, pydantic models, bytes or numpy arrays, or `rekindle.register_codec`"
     )

@@ -17,6 +17,8 @@ from enum import Enum
 from functools import lru_cache
 from typing import Any
 
+from . import attrs_classes
+
 _EMPTY, _TAKEN, _DELETED = range(3)
 _HEADER = struct.Struct("nnnPnn")
 _ENTRY = struct.Struct("Pn")
@@ -128,4 +130,6 @@ def _has_portable_hash(value: Any) -> bool:
         return False
     if dataclasses.is_dataclass(value) and not isinstance(value, Enum):
         return have_portable_hashes([getattr(value, it.name) for it in dataclasses.fields(value) if it.compare])
+    if (declared := attrs_classes.fields(value.__class__)) is not None:
+        return have_portable_hashes([getattr(value, name) for name, it in declared.items() if it.compare])
     return True

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import Any, NamedTuple, get_args, get_origin
 
-from . import custom
+from . import attrs_classes, custom
 from .fields import aliases, model_fields
 from .state import COLLECTIONS
 
@@ -33,7 +33,7 @@ class _Field(NamedTuple):
 
 
 def find(document: Any, value: Any, annotation: Any) -> set[Shape]:
-    """Returns the shapes of all dataclasses, models, named tuples and typed dicts in a value."""
+    """Returns the shapes of all dataclasses, attrs classes, models, named tuples and typed dicts in a value."""
     shapes: set[Shape] = set()
     if type(document) in (dict, list) and (classes := _classes(annotation)):
         _visit(document, value, classes, shapes)
@@ -42,10 +42,10 @@ def find(document: Any, value: Any, annotation: Any) -> set[Shape]:
 
 @lru_cache(maxsize=1024)
 def declarations(cls: Any) -> dict[str, Any]:
-    """The fields of a dataclass or a model by name, each with its `default` and `default_factory`."""
+    """The fields of a dataclass, an attrs class or a model by name, each with its `default` and `default_factory`."""
     if not _has_fields(cls):
         return {}
-    declared = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
+    declared = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else (attrs_classes.fields(cls) or {}).values()
     return dict(model_fields(cls)) or {field.name: field for field in declared}
 
 
@@ -122,14 +122,14 @@ def _fields(cls: Any) -> tuple[_Field, ...] | None:
     except NameError:
         # pydantic has resolved them in the scope of a function.
         hints = dict.fromkeys(cls.__annotations__, typing.AnyStr)
-    names = getattr(cls, "_fields", None) or getattr(cls, "__dataclass_fields__", hints)
+    names = getattr(cls, "_fields", None) or attrs_classes.fields(cls) or getattr(cls, "__dataclass_fields__", hints)
     names = [name for name in names if get_origin(hints.get(name)) is not typing.ClassVar]
     return tuple(_Field(name, (name,), _classes(hints.get(name))) for name in names)
 
 
 def _has_fields(cls: Any) -> bool:
     marks = ("__pydantic_validator__", "__required_keys__", "_fields")
-    return (dataclasses.is_dataclass(cls) or any(hasattr(cls, mark) for mark in marks)) and not custom.find(cls)
+    return (dataclasses.is_dataclass(cls) or attrs_classes.fields(cls) is not None or any(hasattr(cls, mark) for mark in marks)) and not custom.find(cls)
 
 
 def _classes(annotation: Any) -> tuple[Any, ...]:

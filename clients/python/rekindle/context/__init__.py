@@ -51,11 +51,6 @@ class Context(Families, Messages, Children, Steps, Clock, Outputs, Checkpoints, 
         return self._run.lineage.session
 
     @property
-    def session_id(self) -> str:
-        """The same as `session`."""
-        return self.session
-
-    @property
     def priority(self) -> int:
         """The session's priority. `priority=ctx.priority` passes it on to a child."""
         return self._run.priority

@@ -98,12 +98,12 @@ class Steps(Base):
             compensate_with: "recorded" gives the compensation its arguments and captured variables as they were when
                 the step ended, and "live" as they are when it runs. Default: that of the app. Without either, the
                 arguments are the recorded ones, and the session pauses if a captured value has changed.
-            kwargs: For `fn`, except `limit`, if it is the name of an `app.limit`, a `rekindle.Permit`, or a list of up to four
-                of them. Each attempt waits for all of these limits. `limit="name", limit_key=key` is short for
-                `limit=Permit("name", key=key)`.
-                `heartbeat_timeout`, unless `fn` accepts that keyword, is like `timeout`, but counts from the last
+            kwargs: For `fn`, except these options. `limit`, if it is a string, a `rekindle.Permit`, or a list of up to four
+                of them, names limits of `app.limit`. Each attempt waits for all of them. An empty list is refused.
+                `limit="name", limit_key=key` is short for `limit=Permit("name", key=key)`.
+                `heartbeat_timeout` is like `timeout`, but counts from the last
                 `rekindle.heartbeat()`.
-                `hedge=True`, unless `fn` accepts that keyword, is as for `rekindle.step`.
+                `hedge=True` is as for `rekindle.step`.
 
         Raises:
             OutcomeUnknown: A crash interrupted the step, which is not `idempotent`, and no lookup has answered.
@@ -128,12 +128,8 @@ class Steps(Base):
             kwargs.clear()
         elif kwargs:
             readonly, is_untracked = kwargs.pop(flow.READONLY, False), kwargs.pop(flow.UNTRACKED, False)
-            post, silence = kwargs.pop(flow.POST, None), flow.take_heartbeat_timeout(fn, kwargs)
-            hedge, hold = flow.take_hedge(fn, kwargs), kwargs.pop(flow.HOLD, None)
-            if is_declared and not kwargs[flow.DECORATED]:
-                del kwargs[flow.DECORATED]
-            else:
-                limit_field = flow.take_limit(run.resources.settings.get("limits", {}), name, fn, args, kwargs)
+            post, hold = kwargs.pop(flow.POST, None), kwargs.pop(flow.HOLD, None)
+            limit_field, silence, hedge = flow.take_options(run.resources.settings.get("limits", {}), name, fn, args, kwargs)
         reading = None if compensate_with is None else check_reading(name, compensate, compensate_with)
         undo_keywords = {} if compensate is None else needed_keywords(name, compensate, args, kwargs)
         call = Call(run, run.progress.key(f"step/{key}"), name, fn, args)

@@ -1,4 +1,4 @@
-"""Applies a role's sends and receives to one path of the lint. The rules are those of `agent/app-core/src/channels/`.
+"""Applies a role's sends and receives to one path of the lint. The rules are those of `agent/core/src/channels/`.
 """
 
 from __future__ import annotations

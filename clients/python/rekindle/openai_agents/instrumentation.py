@@ -240,6 +240,13 @@ def _target(handoff: Handoff[Any, Any]) -> Any:
     return handoff._agent_ref and handoff._agent_ref()
 
 
+def _lacks_callback(invoke: Function) -> bool:
+    """`handoff()` keeps `on_handoff` only in a closure. If that variable is not found, the hand-off counts as having an effect."""
+    variables = dict(item for function in (invoke, *getattr(invoke, "args", ())) for item in closure(function))
+    variables.update(closure(variables.get("invoke_callback")))
+    return "on_handoff" in variables and variables["on_handoff"] is None
+
+
 async def _hand_off(handoff: Handoff[Any, Any], run: Settings, original: Function, context: Any, arguments: str) -> Any:
     if (target := _target(handoff)) is None:
         # A custom `on_invoke_handoff` picks an agent, which cannot be recorded.
@@ -253,9 +260,7 @@ async def _hand_off(handoff: Handoff[Any, Any], run: Settings, original: Functio
     async def look_up() -> None:
         await steps.look_up(options, **parse(arguments))
 
-    # `handoff()` keeps the callback only in a closure.
-    has_callback = any(dict(closure(it)).get("on_handoff") for it in (original, *getattr(original, "args", ())))
-    options = {"idempotent": not has_callback, **run.tools.get(handoff.tool_name, {})}
+    options = {"idempotent": _lacks_callback(original), **run.tools.get(handoff.tool_name, {})}
     effect = _effect(f"the `on_handoff` of `{handoff.tool_name}`", handoff.tool_name)
     await steps.run(f"handoff.{handoff.agent_name}", invoke, options, parse(arguments), context.context, lookup=look_up, effect=effect)
     return target

@@ -179,7 +179,7 @@ class AgentLink:
             return reported
         text = printable("".join(reversed(stall.entries)).rstrip()) or "a debugger has stopped the roles"
         instance = stall.run.link.id if stall.run and stall.run.resources.lease is connection.lease else 0
-        connection.send({"type": "log", "level": "rekindle-stall", "text": text}, instance)
+        connection.send({"type": "blocked", "text": text}, instance)
         return text
 
     def _note(self, farewell: Header) -> None:

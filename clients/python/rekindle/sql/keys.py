@@ -51,7 +51,7 @@ class Key(NamedTuple):
     def store(self, connection: sa.Connection, result: Any) -> None:
         """Completes the claimed row."""
         try:
-            content_type, body = codecs.join(codecs.check_size(exact.encode(result), "it", codecs.LOGGED_BYTES))
+            content_type, body = codecs.join(codecs.check_size(exact.encode_shared(result), "it", codecs.LOGGED_BYTES))
         except PayloadError as error:
             raise type(error)(f"transaction `{self.name}` is rolled back: its result cannot be saved: {error}") from None
         update = steps.update().where(self._is_row(), steps.c.result == _RUNNING)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+import weakref
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
@@ -87,6 +88,7 @@ class Instance:
         if losses := run.memos.with_prefix(LOSS_PREFIX):
             context.run(accepted_losses.set, losses)
         self._main = context.run(asyncio.Task, self._live(input, checkpoint), loop=run.loop)
+        self.steps.attempts.main_task = weakref.ref(self._main)
 
     # Frames from the agent
 

@@ -12,6 +12,7 @@ import sys
 import threading
 
 from .. import editions
+from ..app import API_VARIABLE, STORED_BUNDLE_VARIABLE
 from ..errors import UsageError
 from ..loader import load
 from .diagnostics import debugger, logs, mistakes, watchdog
@@ -35,6 +36,11 @@ def serve(file: str, module: str | None = None, variable: str | None = None) -> 
     loop = mistakes.WorkerLoop(selector)
     asyncio.set_event_loop(loop)
     interception.install()
+    os.environ.pop(STORED_BUNDLE_VARIABLE, None)
+    if os.environ.pop(API_VARIABLE, None) is None:
+        from .released import programs
+
+        programs.install()
     app = load(file, module, variable)
     logs.install()
     mistakes.report_missing_awaits()

@@ -220,7 +220,7 @@ def test_a_role_that_blocks_keeps_the_lease_and_is_reported(scripted, skip_time)
     with scripted.serve(blocking):
         peer = scripted.peer()
         peer.start()
-        assert peer.until("log")["log"]["level"] == "rekindle-stall"
+        assert "in blocking" in peer.until("blocked")["blocked"]["text"]
         for _ in range(4):
             skip_time(0.25)
             peer.send(0, type="renewed", number=peer.until("renew")["renew"]["number"])

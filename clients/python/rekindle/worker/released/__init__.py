@@ -1,1 +1,1 @@
-"""Holds the code that is needed only to replay journals that earlier releases wrote. These modules are frozen."""
+"""Holds the code that is needed only to replay the journals and run the bundles that earlier releases stored. These modules are frozen."""

@@ -31,7 +31,7 @@ def fields(call: Call) -> str:
 def _is_digested(call: Call) -> bool:
     """Whether release 0.4 compared all that a signature does. It skipped receivers, and what it could not encode."""
     try:
-        exact.encode((call.arguments, call.keywords, [it for it in captured(call.function) if it is not call.run.context]))
+        exact.encode((call.arguments, call.keywords, [it for it in captured(call.function) if it is not call.run.context]), is_as_digested=True)
     except PayloadError:
         return False
     return not isinstance(call.function, MethodType)

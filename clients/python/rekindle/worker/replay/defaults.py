@@ -11,7 +11,6 @@ from collections.abc import Collection, Iterator
 from itertools import count, takewhile
 from typing import TYPE_CHECKING, Any
 
-from ... import codecs
 from ...codecs import exact, shapes
 from ...codecs.shapes import Shape
 from ...errors import PayloadError
@@ -78,12 +77,13 @@ def _is_immutable(value: object) -> bool:
 
 
 def _pack(entries: list[tuple[str, Any]]) -> Iterator[str]:
-    """Halves the entries until they fit into memos. Leaves out those that cannot be encoded."""
+    """Halves the entries until they fit into memos. Leaves out those that cannot be encoded, and secrets, which may be rotated."""
     if not entries:
         return
     memo = ""
     with contextlib.suppress(PayloadError):
-        memo = base64.b64encode(zlib.compress(codecs.join(exact.encode(tuple(entries)))[1])).decode()
+        _, body = exact.unmasked(entries, exact.encode(tuple(entries), stores_secrets=False))
+        memo = base64.b64encode(zlib.compress(body)).decode()
     if len(entries) > 1 and not 0 < len(memo) <= _MEMO_BYTES:
         yield from _pack(entries[: len(entries) // 2])
         yield from _pack(entries[len(entries) // 2 :])

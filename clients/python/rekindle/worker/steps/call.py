@@ -22,7 +22,7 @@ class Call:
 
     # Without slots, an object with more than 30 attributes keeps them in a dict of its own, which is slower.
     __slots__ = (
-        "__dict__", "__weakref__", "_is_partial", "answer", "arguments", "compensates", "compensation", "context",
+        "__dict__", "__weakref__", "_is_partial", "answer", "answers_before", "arguments", "compensates", "compensation", "context",
         "execution", "follows_crash", "function", "grace", "has_read_key", "has_small_arguments", "idempotent",
         "counts_for_limits",
         "is_abandoned", "is_declared", "is_marker", "is_optional", "is_untracked", "key", "keywords", "limit_field", "name",
@@ -35,6 +35,8 @@ class Call:
     """If the cluster performs it, the field that says so and the signal's payload."""
     heartbeat_timeout: float | None = None
     hedge = False
+    replacements = 0
+    """The number of its attempts that were interrupted because the role kept retrying it."""
     hold: Hold | None = None
 
     def __init__(self, run: RoleRun, key: str, name: str, function: Callable[..., Any], args: tuple[Any, ...] = ()):
@@ -47,6 +49,8 @@ class Call:
         """When it was requested, `leaves.are_small` held for them."""
         self.keywords: dict[str, Any] = {}
         self.answer = Answer(loop=run.loop)
+        self.answers_before = run.delivered
+        """The number of the role's answers when it made this call."""
         self.context = copy_context()
         self.retry: Retry | None = None
         self.timeout: float | None = None

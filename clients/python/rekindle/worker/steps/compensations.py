@@ -81,13 +81,13 @@ class Compensation(NamedTuple):
         """Whether `unpacked` needs the role's `on_load` function to have run."""
         return isinstance(self.function, Packed) and self.function.has_residents
 
-    def packed(self, run: RoleRun) -> Packed:
+    def packed(self, run: RoleRun, stores_secrets: bool = False) -> Packed:
         """Encodes the function with its arguments and keywords.
 
         Raises:
             PayloadError: Another process could not run it.
         """
-        return pack(run, self.function, self._stored_arguments(run), self.keywords)
+        return pack(run, self.function, self._stored_arguments(run), self.keywords, stores_secrets=stores_secrets)
 
     def unpacked(self) -> Compensation:
         """Returns it in the form that can be called."""
@@ -161,12 +161,13 @@ class Compensation(NamedTuple):
         """
         arguments = self._stored_arguments(run)
         try:
-            exact.encode((self.function, arguments, self.keywords))
+            # An attrs object or a secret may belong to the process, which only `packed` finds out.
+            exact.encode((self.function, arguments, self.keywords), is_as_digested=True)
             return tuple(self._replace(arguments=arguments))[:_SAVED_FIELDS]
         except PayloadError:
             pass
         try:
-            return tuple(self._replace(function=self.packed(run), arguments=(), keywords={}))[:_SAVED_FIELDS]
+            return tuple(self._replace(function=self.packed(run, stores_secrets=True), arguments=(), keywords={}))[:_SAVED_FIELDS]
         except PayloadError as error:
             raise PayloadError(
                 f"the compensation of step `{self.name}` cannot be saved in a checkpoint: {error}; "
@@ -177,7 +178,7 @@ class Compensation(NamedTuple):
         if not self.arguments or self.parameters()[1]:
             return self.arguments
         may_store = run.resources.settings.get("record_arguments", True)
-        return tuple(it if may_store and fits(it, _MAX_SPARE_BYTES) else OMITTED for it in self.arguments)
+        return tuple(it if may_store and fits(it, _MAX_SPARE_BYTES, lambda _: None) else OMITTED for it in self.arguments)
 
     def parameters(self) -> tuple[bool, bool]:
         """Whether the function takes the step's result, and whether it takes its arguments."""

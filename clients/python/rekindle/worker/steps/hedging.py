@@ -1,8 +1,11 @@
-"""Handles a role that retries a step which may hang: the retry waits for the first attempt or, with `hedge`, runs
+"""Handles a role that retries a step which may hang: the retry waits for the first attempt, replaces it or, with `hedge`, runs
 beside it.
 
-A hung attempt looks like a slow one, so it is never cut short. With `hedge=True`, a hedged attempt runs the same code concurrently,
-and the first success counts. The agent sees one attempt. Any other step gets a warning.
+A hung attempt looks like a slow one, so a retry that keeps waiting never cuts it short. If that retry gives up too, and another follows, the
+attempt of an idempotent step is interrupted after the grace period. The next has the same key and twice as long, so a slow step ends at last.
+
+With `hedge=True`, a hedged attempt runs the same code concurrently, and the first success counts. The agent sees one attempt.
+Any other step gets a warning.
 """
 
 from __future__ import annotations
@@ -18,6 +21,8 @@ from ...errors import UsageError, summary
 from .attempt import Attempt, Attempts
 from .call import Call
 
+_MAX_DOUBLINGS = 32
+
 
 def check(call: Call) -> None:
     """Raises `UsageError` if the step cannot be hedged."""
@@ -29,7 +34,9 @@ def watch(attempts: Attempts, first: Attempt, began: float) -> RetryWatch | None
     """Follows an attempt that a retry has joined. Returns None if a timeout limits it."""
     if first.call.hedge:
         return _Hedges(attempts, first, began)
-    return None if _has_timeout(first.call) else RetryWatch(attempts, first)
+    if _has_timeout(first.call):
+        return None
+    return (_Replacement if first.call.idempotent else RetryWatch)(attempts, first)
 
 
 def obstacle_to_hedging(*, is_idempotent: bool, is_readonly: bool, has_compensation: bool, has_limit: bool, has_timeout: bool) -> str | None:
@@ -132,6 +139,33 @@ class RetryWatch:
 
     def _close(self) -> None:
         self._cancel_timer()
+
+
+class _Replacement(RetryWatch):
+    """Interrupts the attempt once a second retry waits for it. Its step then asks for the next."""
+
+    def __init__(self, attempts: Attempts, first: Attempt) -> None:
+        super().__init__(attempts, first)
+        self._delay *= 2 ** min(first.call.replacements, _MAX_DOUBLINGS)
+        self._retries = 0
+
+    def note_retry(self) -> None:
+        """See `RetryWatch`."""
+        self._retries += 1
+        if self._is_due:
+            # The attempt must end outside the role's code, which is the caller.
+            self._set_timer(0, self._expire)
+        else:
+            super().note_retry()
+
+    def _handle_overdue_retry(self) -> None:
+        if self._retries == 1:
+            self._is_due = True
+            super()._handle_overdue_retry()
+            return
+        self._call.replacements += 1
+        self._call.run.link.log("info", f"step `{self._call.name}` has not answered although the role retries it, so another attempt replaces it")
+        self.first.interrupt()
 
 
 class _Hedges(RetryWatch):

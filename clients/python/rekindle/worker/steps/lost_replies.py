@@ -1,12 +1,14 @@
-"""Recognises the errors after which a request may have taken effect: timeouts and lost connections."""
+"""Recognises the errors after which a request may have taken effect: timeouts, lost connections and status 504."""
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import socket
 import sys
 import traceback
 from collections.abc import Iterator
+from http import HTTPStatus
 from typing import Any, Literal
 
 from ...codecs.plain import lineage
@@ -15,7 +17,7 @@ from ...errors import leaves
 Kind = Literal["lost", "broken", "vague", "unsent"]
 """
 lost    A library was past connecting.
-broken  A socket's error, which also occurs while a library connects.
+broken  The error of a socket or a database driver, which also occurs while a library connects.
 vague   The class also covers a refused connection, which one of its causes would show.
 unsent  No connection came about.
 """
@@ -28,14 +30,17 @@ _CLASSES: dict[Kind, str] = {
         requests.ReadTimeout requests.ChunkedEncodingError urllib3.ReadTimeoutError urllib3.ProtocolError
         aiohttp.ServerDisconnectedError aiohttp.SocketTimeoutError aiohttp.ClientPayloadError
         http.RemoteDisconnected http.IncompleteRead subprocess.TimeoutExpired
+        botocore.ConnectionClosedError botocore.ResponseStreamingError
     """,
     "broken": """
         builtins.TimeoutError builtins.ConnectionResetError builtins.ConnectionAbortedError builtins.BrokenPipeError
         asyncio.TimeoutError asyncio.IncompleteReadError concurrent.TimeoutError ssl.SSLEOFError
+        redis.ConnectionError redis.TimeoutError pymongo.NetworkTimeout
     """,
     "vague": """
         builtins.ConnectionError smtplib.SMTPServerDisconnected httpx.TimeoutException httpx.NetworkError
         requests.ConnectionError requests.Timeout urllib3.TimeoutError aiohttp.ClientConnectionError
+        openai.APIConnectionError anthropic.APIConnectionError stripe.APIConnectionError pymongo.AutoReconnect
     """,
     "unsent": """
         builtins.ConnectionRefusedError socket.gaierror ssl.SSLCertVerificationError
@@ -43,10 +48,30 @@ _CLASSES: dict[Kind, str] = {
         httpcore.ConnectError httpcore.ConnectTimeout httpcore.PoolTimeout httpcore.ProxyError
         requests.ConnectTimeout requests.ProxyError urllib3.ConnectTimeoutError urllib3.ProxyError
         aiohttp.ClientConnectorError aiohttp.ConnectionTimeoutError
+        httpx.UnsupportedProtocol httpx.LocalProtocolError httpx.InvalidURL requests.InvalidURL requests.MissingSchema
+        redis.AuthenticationError redis.AuthorizationError redis.BusyLoadingError redis.MaxConnectionsError
+        redis.MaxClientsReachedError redis.ExternalAuthProviderError
+        psycopg_pool.PoolTimeout psycopg_pool.PoolClosed psycopg_pool.TooManyRequests
+        pymongo.ServerSelectionTimeoutError pymongo.NotPrimaryError
     """,
 }
 _KINDS = {name: kind for kind, names in _CLASSES.items() for name in names.split()}
 _GRPC_KINDS: dict[str, Kind] = {"DEADLINE_EXCEEDED": "lost", "UNAVAILABLE": "vague"}
+_FORKS = {"httpx2": "httpx", "httpcore2": "httpcore", "valkey": "redis"}
+"""Packages that have the classes of another."""
+
+_UNSENT_SQLSTATES = ("08001", "08004")
+_BROKEN_SQLSTATES = ("08", "40003", "57P01", "57P02")
+"""Connection exceptions, "statement completion unknown", and PostgreSQL's end of a session."""
+_PROTOCOL_VIOLATION = "08P01"
+"""PostgreSQL has refused a statement, such as one with too few parameters."""
+_UNCODED_CLASSES = frozenset(("psycopg.OperationalError", "psycopg2.OperationalError", "psycopg2.DatabaseError"))
+"""libpq has no SQLSTATE for a connection that it has lost."""
+_MYSQL_PACKAGES = frozenset(("pymysql", "MySQLdb", "mysql", "asyncmy"))
+_MYSQL_KINDS: dict[int, Kind] = {2002: "unsent", 2003: "unsent", 2005: "unsent", 2006: "broken", 2013: "broken", 2055: "broken"}
+_DRIVERS = _MYSQL_PACKAGES | {"aiomysql", "asyncpg", "psycopg", "psycopg2", "redis"}
+_CONNECTING = frozenset(("connect", "_connect", "connect_check_health", "get_connection"))
+"""A driver has one class for the errors of these functions and of a statement."""
 
 
 def is_lost_reply(error: BaseException) -> bool:
@@ -76,12 +101,56 @@ def _causes(error: BaseException) -> list[BaseException]:
 def _kind(error: BaseException) -> Kind | None:
     if "grpc.RpcError" in lineage(type(error)):
         return _grpc_kind(error)
-    if isinstance(error, OSError) and _arose_in_connect(error):
+    if _has_gateway_timeout(error):
+        return "lost"
+    if (isinstance(error, OSError) and _arose_in_connect(error)) or _arose_in_driver_connect(error):
         return "unsent"
     if isinstance(error, OSError) and error.errno == errno.ENETRESET:
         return "broken"
-    names = (f"{base.__module__.partition('.')[0]}.{base.__name__}" for base in type(error).__mro__)
-    return next((_KINDS[name] for name in names if name in _KINDS), None)
+    names = [f"{_package(base.__module__)}.{base.__name__}" for base in type(error).__mro__]
+    return next((_KINDS[name] for name in names if name in _KINDS), None) or _database_kind(error, names[0])
+
+
+def _package(module: str) -> str:
+    package = module.partition(".")[0]
+    return _FORKS.get(package, package)
+
+
+def _attribute(owner: object, name: str) -> Any:
+    """A property may raise anything."""
+    with contextlib.suppress(Exception):
+        return getattr(owner, name)
+    return None
+
+
+def _has_gateway_timeout(error: BaseException) -> bool:
+    """With status 504, a proxy reports that it has lost the reply."""
+    response = _attribute(error, "response")
+    statuses = [_attribute(owner, name) for owner in (error, response) for name in ("status_code", "status", "http_status")]
+    names = lineage(type(error))
+    if "botocore.ClientError" in names and isinstance(response, dict):
+        statuses.append(response.get("ResponseMetadata", {}).get("HTTPStatusCode"))
+    if "google.GoogleAPICallError" in names:
+        statuses.append(_attribute(error, "code"))
+    return any(isinstance(it, int) and it == HTTPStatus.GATEWAY_TIMEOUT for it in statuses)
+
+
+def _database_kind(error: BaseException, class_name: str) -> Kind | None:
+    first = error.args[0] if error.args else None
+    package = class_name.partition(".")[0]
+    if package in _MYSQL_PACKAGES and type(first) is int and first in _MYSQL_KINDS:
+        return _MYSQL_KINDS[first]
+    state = first if package == "pyodbc" else _attribute(error, "sqlstate") or _attribute(error, "pgcode")
+    if not isinstance(state, str):
+        return "broken" if class_name in _UNCODED_CLASSES else None
+    if state in _UNSENT_SQLSTATES:
+        return "unsent"
+    return "broken" if state.startswith(_BROKEN_SQLSTATES) and state != _PROTOCOL_VIOLATION else None
+
+
+def _arose_in_driver_connect(error: BaseException) -> bool:
+    frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__) if frame.f_code.co_name in _CONNECTING)
+    return any(_package(frame.f_globals.get("__name__", "")) in _DRIVERS for frame in frames)
 
 
 def _grpc_kind(error: Any) -> Kind | None:

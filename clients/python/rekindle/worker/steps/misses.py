@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from ...errors import OutcomeUnknown, terminal_error
+from ...errors import NotExecuted, OutcomeUnknown, terminal_error
 from .call import Call
 from .lost_replies import is_lost_reply
 
@@ -34,7 +34,7 @@ class Miss(NamedTuple):
 
 
 def cause_of(error: BaseException) -> Cause:
-    """Classifies what the code of a step has raised."""
-    if isinstance(error, OutcomeUnknown) or is_lost_reply(error):
+    """Classifies what the code of a step has raised. With `NotExecuted`, the code knows better than the error's causes."""
+    if isinstance(error, OutcomeUnknown) or (not isinstance(error, NotExecuted) and is_lost_reply(error)):
         return "unsure"
     return "raised" if terminal_error(error) is None else "terminal"

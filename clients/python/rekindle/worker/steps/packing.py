@@ -17,8 +17,9 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from ... import codecs
-from ...codecs import exact
+from ...codecs import attrs_classes, exact
 from ...codecs.envelope import Substitute
+from ...codecs.plain import is_secret
 from ...errors import PayloadError
 from ..replay.run import RoleRun
 from ..values import residents
@@ -47,8 +48,11 @@ class Packed:
         return exact.decode(self.content_type, self.body)
 
 
-def pack(run: RoleRun, function: object, *rest: object) -> Packed:
+def pack(run: RoleRun, function: object, *rest: object, stores_secrets: bool = False) -> Packed:
     """Encodes the tuple `(function, *rest)`.
+
+    Only a checkpoint needs `stores_secrets`. A replay rebuilds a `SecretStr` or an attrs object, which may be a client, and so has
+    the present token if it was rotated.
 
     Raises:
         PayloadError: Another process could not rebuild it.
@@ -64,7 +68,8 @@ def pack(run: RoleRun, function: object, *rest: object) -> Packed:
         if isinstance(value, ModuleType):
             return partial(import_module, value.__name__)
         if (path := known.path(value)) is None:
-            return None
+            is_stored = stores_secrets and (is_secret(type(value)) or attrs_classes.fields(type(value)) is not None)
+            return partial(exact.decode, *exact.unmasked(value, exact.encode(value))) if is_stored else None
         has_residents = True
         return partial(find, path, type(value).__qualname__)
 

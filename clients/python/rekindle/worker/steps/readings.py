@@ -7,9 +7,10 @@ A pause restarts the role, so the live values that a replay would not rebuild ar
 
 Without `compensate_with`, these changes do not pause the session:
 
-* A variable that the step has used too is assigned again, as for `lambda: cancel(seat)` in a loop. The compensation
-  gets the value that the step has used.
-* A variable gets the step's result, as in `booking = await ctx.step(..., compensate=lambda: cancel(booking))`.
+* The next pass of a loop begins, as for `lambda: cancel(seat)` in `for seat in seats`. The compensation gets the value
+  of its own pass. That also holds for a variable that each pass assigns afresh and the step uses; see `loop_variables`.
+* A variable gets the step's result, as in `booking = await ctx.step(..., compensate=lambda: cancel(booking))`, and later
+  that of another step of this form.
 * A field changes that the compensation does not read, as for `lambda: cancel(order.id)`.
 
 A checkpoint copies the captured variables. If the role is restored from it, and its code can assign one of them after
@@ -50,6 +51,8 @@ from .recollection import Recollection
 _MEMO = "changed/"
 _UNDECLARED = "undeclared"
 """The key of the memo that the role has paused for a reading, so that a stored "recorded" was only a default."""
+_COMPARED = "compared"
+"""The key of the memo with the order of the first step in a checkpoint for which `snapshots.compares_used` holds."""
 _ANY = "*"
 """As a digest: the variable has its recorded value, however it changes."""
 _MAX_MEMO_BYTES = 4096
@@ -87,6 +90,10 @@ class Readings:
         """The variables of which a restore would have only the last checkpoint's copy."""
         self._links: dict[str, object] = {}
         self._recollection: Recollection | None = None
+        self._used: dict[str, object] | None = None
+        """The objects that the step has used, by the captured variables that the role must not give other ones."""
+        self._result: str | None = None
+        """The captured variable that gets the step's result, and has to keep it."""
         self._conflict = ""
         """A variable whose readings have differed in an earlier instance."""
         self._is_replayed = False
@@ -95,8 +102,8 @@ class Readings:
         """It has the variables of a checkpoint, which the role's later assignments do not reach."""
 
     @classmethod
-    def of_step(cls, run: RoleRun, done: Compensation, declared: Reading | None, before: Digests) -> Readings:
-        """`before` is the result of `at_request` when the step was requested."""
+    def of_step(cls, run: RoleRun, done: Compensation, declared: Reading | None, before: Digests, as_written: Any) -> Readings:
+        """`before` is the result of `at_request` when the step was requested, and `as_written` the function that the role has passed."""
         stored = snapshots.reading(done.description)
         reading = declared or ("live" if stored == "live" else run.reading)
         if (declared, stored, reading) == (None, "recorded", "live") and run.memos.get(_UNDECLARED) is None:
@@ -107,13 +114,26 @@ class Readings:
         done = self._recorded
         self._is_replayed = run.role.is_deterministic and "exposed" not in run.start
         if self._reading != "recorded":
-            self._live = done._replace(description=b"")
-            self._steady = dict(sorted(digests(run, done, variables.of(done).keys() - before).items() & before.items()))
+            self._live = live = done._replace(description=b"")
+            if reading is None and snapshots.compares_used(done.description):
+                self._live = live = self._follow_variables(live, as_written)
+            self._steady = dict(sorted(digests(run, live, variables.of(live).keys() - before).items() & before.items()))
         if reading is None and stored is not None:
             self._steady |= dict.fromkeys(filter(None, [*variables.arguments(done), variables.captures(done).result]), _ANY)
         if reading != "live" and run.rules.recollects_values:
             self._recollection = Recollection(run, done)
         return self
+
+    def _follow_variables(self, kept: Compensation, as_written: Any) -> Compensation:
+        """Returns the form that sees the role's later assignments, except for those of a loop's next pass."""
+        found = variables.captures(kept)
+        self._used = variables.captured(kept, found.used - found.of_pass)
+        self._result = None if found.result in found.of_pass else found.result
+        return variables.bind(kept._replace(function=as_written), variables.captured(kept, found.of_pass - {found.result}))
+
+    def note_unreceived(self) -> None:
+        """Notes that the step's caller has gone, so that no variable gets its result."""
+        self._result = None
 
     @classmethod
     def restore(cls, run: RoleRun, fields: tuple[Any, ...], extras: Mapping[int, Sequence[Any]], state: object) -> Readings:
@@ -208,6 +228,8 @@ class Readings:
         run, live, objects = self._run, self._live, self.objects()
         links = {name: paths[id(value)] for name, value in objects.items() if id(value) in paths}
         self._is_replayed = False
+        if self._used or self._result:
+            run.memos.put(_COMPARED, str(self.order), lasting=True)
         if live is not None:
             self._copied = {name: digest for name, digest in digests(run, live).items() if name not in links}
         if live is not None and self._reading == "live":
@@ -248,7 +270,9 @@ class Readings:
         """Pauses if the restored role may have assigned one of its variables."""
         if self._is_copy and self._run.reading != "recorded":
             copy = self._recorded.unpacked()
-            if (name := variables.captures(copy).reassigned) and declared_reading(copy.name, copy.function) is None:
+            found, first = variables.captures(copy), self._run.memos.get(_COMPARED)
+            updated = found.updated if first is not None and int(first) <= self.order else ()
+            if (name := found.reassigned or min(updated, default=None)) and declared_reading(copy.name, copy.function) is None:
                 self._live = None
                 self._pause(name)
 
@@ -265,11 +289,23 @@ class Readings:
         """The first of them that the role has changed. Any other comes from an edit or from another process."""
         if self._live is None:
             return self._conflict
+        if self._reading is None and (replaced := self._find_replaced(self._live)):
+            return replaced
         if not differences:
             return ""
         present, live, recorded = digests(self._run, self._live), variables.of(self._live), variables.of(self._recorded)
         changed = (name for name in differences if self._steady.get(name) not in (present.get(name), _ANY))
         return next((name for name in changed if not variables.reads_alike(self._live, name, live.get(name), recorded.get(name))), "")
+
+    def _find_replaced(self, live: Compensation) -> str:
+        """A variable that no longer has what the step has used or returned."""
+        expected = dict(self._used or {})
+        if (name := self._result) is not None:
+            result, present = exact.decode(live.content_type, live.body), variables.captured(live, (name,)).get(name)
+            # The app's own `step` method may return something else than the step does.
+            if type(present) is type(result) or name in variables.captures(live).updated:
+                expected[name] = result
+        return next((name for name, it in expected.items() if variables.is_replaced(live, name, it)), "")
 
     def _pause(self, variable: str) -> NoReturn:
         owner = "the step" if self._is_replayed else "the workflow or its app"
@@ -277,7 +313,7 @@ class Readings:
         verb = "may have" if self._is_copy and self._live is None else "has"
         values = ""
         if self._live is not None and self._run.resources.settings.get("record_arguments", True):
-            then, now = (masked(previews.value(variables.of(it).get(variable))) for it in (self._recorded, self._live))
+            then, now = (masked(previews.value(variables.of(it).get(variable))) for it in (variables.with_result(self._recorded), self._live))
             values = f" (it was {then}, and is {now})" * (then != now)
         self._run.memos.put(_UNDECLARED, "", lasting=True)
         self._run.link.stop_replay(

@@ -41,6 +41,8 @@ from .packing import OMITTED, Packed, undecorated
 
 _PROCESS = int.from_bytes(os.urandom(4), "big")
 _TRAILER = b"\n\0step "
+_COMPARES_USED = "+"
+"""Ends the first word of a trailer. See `compares_used`."""
 _OMITTED_TEXT = json.dumps(OMITTED)
 _CLASS_NAME = re.compile(r'(\{"\$rk": \["\w+", (?:"itertools:repeat", \[)?)"[\w.]+:[^"]+"')
 
@@ -61,6 +63,11 @@ def reading(description: bytes) -> Reading | Literal["checked"] | None:
     if not has_trailer or name == b"live":
         return "live"
     return "checked" if name == b"checked" else None if has_reading and not name else "recorded"
+
+
+def compares_used(description: bytes) -> bool:
+    """False for a step of a release up to 0.9, whose compensation keeps every variable that the step has used or assigned."""
+    return description.rpartition(_TRAILER)[2].partition(b":")[0].endswith(_COMPARES_USED.encode())
 
 
 def parameters(step: object, count: int) -> Sequence[str]:
@@ -208,7 +215,7 @@ class Snapshot:
 
 def _loading(run: RoleRun) -> str:
     """Identifies the process and its import of the app."""
-    return f"{hash((_PROCESS, os.getpid(), id(run.role.function))) & 0xFFFFFFFF:x}"
+    return f"{hash((_PROCESS, os.getpid(), id(run.role.function))) & 0xFFFFFFFF:x}{_COMPARES_USED}"
 
 
 def is_result(value: object, result: tuple[str, bytes]) -> bool:
@@ -217,8 +224,9 @@ def is_result(value: object, result: tuple[str, bytes]) -> bool:
 
 
 def _encodings(value: Any) -> Iterator[tuple[str, bytes]]:
-    """As this release records it, and as 0.8 and 0.5 did. None if it cannot be encoded."""
+    """As this release records it, and as 0.9, 0.8 and 0.5 did. None if it cannot be encoded."""
     with contextlib.suppress(PayloadError):
+        yield codecs.join(exact.encode_shared(value, tables=True))
         yield codecs.join(exact.encode(value, tables=True))
         yield codecs.join(exact.encode(value))
         yield codecs.join(exact.encode(value, member_names=False))

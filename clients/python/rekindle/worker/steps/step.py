@@ -118,6 +118,8 @@ class Step:
     """
 
     # Few steps have them.
+    _as_written: Any = None
+    """The function of its compensation, before `variables.with_passed`."""
     _retry_watch: hedging.RetryWatch | None = None
     _generators: tuple[tuple[Any, bool], ...] = ()
     """From `change_records.half_read`. Its own retries may continue to read them."""
@@ -143,6 +145,7 @@ class Step:
         self._description = ""
         self._variables: readings.Digests = {}
         if call.compensation is not None:
+            self._as_written = call.compensation.function
             if caller is None and variables.may_capture(call.compensation) and (call.reading or call.run.reading) != "live":
                 call.compensation = variables.with_passed(call.compensation, call.keywords)
             self._variables = readings.at_request(call.run, call.compensation, call.reading)
@@ -401,19 +404,21 @@ class Step:
         if ";" in content_type:
             content_type, body, description = undo.detach(content_type, body)
         if content_type == change_records.CONTENT_TYPE:
-            content_type, body, changes, is_shared = change_records.unwrap(body)
+            content_type, body, changes, sharing = change_records.unwrap(body)
             if call.compensates is None:
-                may_continue = self._repeat(changes, is_shared, is_replayed)
+                may_continue = self._repeat(changes, sharing, is_replayed)
             elif is_replayed and header["outcome"] == "ok":
                 # After a restore, a compensation may have copies of the objects that it changed.
                 with contextlib.suppress(mutations.Unrepeatable):
-                    change_records.repeat(call.roots(), changes, is_shared, self._table.repeated_changes)
+                    change_records.repeat(call.roots(), changes, bool(sharing), self._table.repeated_changes)
         self._in_doubt = header["outcome"] == "unknown"
         if header["outcome"] == "ok":
             if call.compensation is not None:
                 done = call.compensation._replace(order=header["order"], content_type=content_type, body=bytes(body))
                 done = done._replace(description=bytes(description))
-                pending = readings.Readings.of_step(call.run, done, call.reading, self._variables)
+                pending = readings.Readings.of_step(call.run, done, call.reading, self._variables, self._as_written)
+                if call.answer.done():
+                    pending.note_unreceived()
                 self._table.compensations.append(pending)
                 self.readings = pending
                 if is_replayed:
@@ -442,12 +447,13 @@ class Step:
         else:
             self._raise(call.unknown_error())
 
-    def _repeat(self, changes: list[Any], is_shared: bool, is_replayed: bool) -> bool:
+    def _repeat(self, changes: list[Any], sharing: change_records.Sharing, is_replayed: bool) -> bool:
         """Makes the step's changes to its objects again, or checks that a replay can. Returns whether the role may go on."""
-        call, run = self.call, self.call.run
+        call, run, is_shared = self.call, self.call.run, bool(sharing)
+        is_settled = change_records.is_settled(sharing, run.delivered - 1 - call.answers_before)
         try:
             self._generators += tuple(change_records.half_read(call.roots(), changes, is_replayed))
-            if is_replayed and not change_records.repeat(call.roots(), changes, is_shared, self._table.repeated_changes):
+            if is_replayed and not change_records.repeat(call.roots(), changes, is_shared, self._table.repeated_changes, is_settled):
                 run.warn_of_replay(
                     f"change/{crc32(call.name.encode(errors='replace')):x}",
                     f"{call.place}: step `{call.name}` changed an object that holds a connection, and a replay does not "

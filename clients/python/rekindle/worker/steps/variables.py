@@ -7,13 +7,14 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from hashlib import blake2b
 from types import FunctionType, MethodType
-from typing import Any
+from typing import Any, cast
 
-from ...codecs import exact
+from ...codecs import attrs_classes, exact
 from ...codecs import state as states
+from ...codecs.plain import is_secret
 from ...codecs.state import recorded
 from ...errors import PayloadError
-from ..values import clients, kinds, mutations, usage
+from ..values import clients, kinds, libraries, mutations, usage
 from ..values.residents import closure
 from . import snapshots
 from .compensations import Compensation
@@ -113,10 +114,24 @@ def with_passed(compensation: Compensation, keywords: Mapping[str, Any]) -> Comp
 
 
 def with_used(compensation: Compensation) -> Compensation:
-    """Keeps the objects that the variables which its step has used have now."""
-    if not (used := captures(compensation).used):
-        return compensation
-    return bind(compensation, {name: it for name, it in closure(undecorated(compensation.function)) if name in used and it is not None})
+    """Keeps the objects that the variables of its loop's pass, and those that its step has used, have now."""
+    found = captures(compensation)
+    return bind(compensation, captured(compensation, (found.used | found.of_pass) - {found.result}))
+
+
+def captured(compensation: Compensation, names: Collection[str | None]) -> dict[str, Any]:
+    """Those of these captured variables that have a value other than None."""
+    return {name: it for name, it in closure(undecorated(compensation.function)) if name in names and it is not None} if names else {}
+
+
+def is_replaced(compensation: Compensation, name: str, earlier: object) -> bool:
+    """Whether a captured variable has since got another object, and the compensation can tell the two apart."""
+    present = captured(compensation, (name,)).get(name)
+    if states.is_same(present, earlier):
+        return False
+    # All connections have the same digest.
+    is_connection = kinds.is_resource(present) and not kinds.can_store(present)
+    return type(present) is not type(earlier) or is_connection or not reads_alike(compensation, name, present, earlier)
 
 
 def with_result(compensation: Compensation) -> Compensation:
@@ -144,13 +159,13 @@ def reads_alike(compensation: Compensation, name: str, value: object, other: obj
 
 def _is_alike(value: object, other: object, path: Path, depth: int) -> bool:
     if path and type(value) is type(other):
-        members, others = _members(value), _members(other)
+        members, others = map(_members if attrs_classes.fields(type(value)) is None else states.of, (value, other))
         if path[0] in members and path[0] in others:
             return _is_alike(members[path[0]], others[path[0]], path[1:], depth)
         method = getattr(type(value), str(path[0]), None)
         if _method_reads_alike(getattr(method, "fget", method), value, other, depth):
             return True
-    return digest(value) == digest(other)
+    return digest(value, has_records=True) == digest(other, has_records=True)
 
 
 def _method_reads_alike(method: object, value: object, other: object, depth: int) -> bool:
@@ -164,12 +179,17 @@ def replace(compensation: Compensation, values: Mapping[str, Any]) -> Compensati
     return _Walk(values).compensation(compensation) if values else compensation
 
 
-def digest(value: object) -> str:
-    """Covers what a record would store of the value, and the data in the objects of plain classes."""
+def digest(value: object, has_records: bool = False) -> str:
+    """Covers what a record would store of the value, and the data in the objects of plain classes.
+
+    `has_records` adds the attrs objects of libraries, which a stored digest omits.
+    """
     seen: set[int] = set()
 
     def substitute(part: object) -> Callable[[], Any] | str:
-        kind = kinds.of(part, is_whole=True)
+        if is_secret(type(part)):
+            return partial(tuple, [cast(Any, part).get_secret_value()])
+        kind = kinds.WHOLE if has_records and libraries.is_record(part) else kinds.of(part, is_whole=True)
         if id(part) in seen or kind is None:
             return OMITTED
         seen.add(id(part))

@@ -101,7 +101,7 @@ class Straggler:
         encoded: Encoded = ("", ())
         # Without a description, only this process can compensate it.
         with contextlib.suppress(PayloadError):
-            encoded = call.compensation.describe(run, codecs.check_size(exact.encode(value), "it"), call.reading)
+            encoded = call.compensation.describe(run, codecs.check_size(exact.encode_shared(value), "it"), call.reading)
         header = {
             "type": "late",
             "id": id,
@@ -144,7 +144,8 @@ class Straggler:
         if not self.settled.done():
             self.settled.set_result(None)
             self._unsettled.discard(self)
-            self.call.run.link.note_activity()
+        # Also after the limit, because the agent takes the warning about a late success for activity.
+        self.call.run.link.note_activity()
 
 
 async def _answer(id: int) -> Header:

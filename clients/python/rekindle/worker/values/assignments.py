@@ -20,6 +20,12 @@ _ITEM_OPERATIONS = frozenset(("STORE_SUBSCR", "DELETE_SUBSCR", "STORE_SLICE"))
 _ITEM_METHODS = frozenset(
     name for cls in (list, dict, set) for name in vars(cls) if not any(hasattr(it, name) for it in (tuple, frozenset))
 ) - {"get", "items", "keys", "values", "fromkeys"}
+_ITEM_FUNCTIONS = frozenset(
+    "__delitem__ __setitem__ delitem heapify heappop heappush heappushpop heapreplace insort insort_left insort_right setitem shuffle".split()
+)
+"""Those of the standard library that change the container which they are given."""
+_ATTRIBUTE_WRITERS = frozenset(("setattr", "__setattr__"))
+_ATTRIBUTE_TABLES = frozenset(("vars", "__dict__"))
 _COMPARISONS = ("COMPARE_OP", "CONTAINS_OP", "IS_OP")
 _TESTS = (*_COMPARISONS, "JUMP_IF", "POP_JUMP", "TO_BOOL", "UNARY_NOT")
 _READS = ("LOAD_ATTR", "LOAD_METHOD")
@@ -42,10 +48,12 @@ class Operations(NamedTuple):
     returned: frozenset[tuple[str, str]] = frozenset()
     """The name of a function, with an attribute that it returns."""
     changes_items: bool = False
+    changes_tables: bool = False
+    """One of them both takes the `__dict__` of an object and changes items."""
 
     def assigns(self, attribute: str) -> bool:
         """Whether they may."""
-        return attribute in self.assigned or "setattr" in self.names
+        return attribute in self.assigned or not _ATTRIBUTE_WRITERS.isdisjoint(self.names) or self.changes_tables
 
 
 def of_step(objects: Iterable[Any]) -> Operations:
@@ -84,13 +92,15 @@ def _of_code(code: CodeType) -> Operations:
     tested = {name for name, uses in reads if "test" in uses}
     if not {"getattr", "hasattr"}.isdisjoint(code.co_names):
         tested.update(it for it in code.co_consts if isinstance(it, str))
+    changes_items = any(it.opname in _ITEM_OPERATIONS for it in instructions) or not (_ITEM_METHODS | _ITEM_FUNCTIONS).isdisjoint(code.co_names)
     own = Operations(
         frozenset(code.co_names),
         frozenset(it.argval for it in instructions if it.opname in ("STORE_DEREF", "DELETE_DEREF")),
         frozenset(it.argval for it in instructions if it.opname in ("STORE_ATTR", "DELETE_ATTR")),
         frozenset(tested),
         frozenset((code.co_name, name) for name, uses in reads if "return" in uses),
-        any(it.opname in _ITEM_OPERATIONS for it in instructions) or not _ITEM_METHODS.isdisjoint(code.co_names),
+        changes_items,
+        changes_items and not _ATTRIBUTE_TABLES.isdisjoint(code.co_names),
     )
     whole = _union([own, *(_of_code(it) for it in code.co_consts if isinstance(it, CodeType))])
     return whole._replace(variables=whole.variables.intersection(code.co_freevars))
@@ -154,6 +164,6 @@ def _is_test(following: list[dis.Instruction]) -> bool:
 
 
 def _union(parts: Iterable[Operations]) -> Operations:
-    names, variables, assigned, tested, returned, changes_items = zip(Operations(), *parts, strict=True)
+    names, variables, assigned, tested, returned, items, tables = zip(Operations(), *parts, strict=True)
     union = frozenset[str]().union
-    return Operations(union(*names), union(*variables), union(*assigned), union(*tested), frozenset().union(*returned), any(changes_items))
+    return Operations(union(*names), union(*variables), union(*assigned), union(*tested), frozenset().union(*returned), any(items), any(tables))

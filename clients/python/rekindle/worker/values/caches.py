@@ -17,13 +17,18 @@ _MAX_RESULTS = 256
 
 def clients(function: Any) -> list[Any]:
     """The results of a function with `functools.cache` that are objects of the app's classes and compare by identity."""
+    return list(filter(_is_client, results(function)))
+
+
+def results(function: Any) -> list[Any]:
+    """The results of a function with `functools.cache`, among other objects that it holds."""
     if type(function) is not _CACHED_FUNCTION or function.cache_info().currsize > _MAX_RESULTS:
         return []
     # An unbounded cache holds its results in a dict, and a bounded one directly.
     held = gc.get_referents(function)
     if function.cache_info().maxsize is None:
         held = [result for table in held if type(table) is dict for result in list(table.values())]
-    return [result for result in held if _is_client(result)]
+    return held
 
 
 def _is_client(value: object) -> bool:

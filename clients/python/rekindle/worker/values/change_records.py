@@ -62,14 +62,25 @@ class Change(NamedTuple):
     """Nor is this."""
 
 
-def wrap(outcome: Encoded, changes: list[Change], is_shared: bool) -> Encoded:
+Sharing = bool | tuple[int, bool]
+"""Whether the role had other tasks while the step ran. If they were all waiting for the agent at its end, it is a pair, which
+earlier releases take for True: the role's answers since it asked for the step, and whether no task can have run meanwhile.
+"""
+
+
+def is_settled(sharing: Sharing, answers: int) -> bool:
+    """Whether no other task can have made a change and undone it again before the outcome arrived, after so many other answers."""
+    return isinstance(sharing, tuple) and (sharing[1] or sharing[0] == answers)
+
+
+def wrap(outcome: Encoded, changes: list[Change], is_shared: Sharing) -> Encoded:
     """Adds the changes to the payload of an outcome."""
     holders = [change.holder for change in changes]
     marks = [_WHOLE] * changes[0].is_whole + [_HOLDERS + json.dumps(holders).encode()] * any(holders)
 
     def encode(changes: Iterable[Change], *trailer: bytes) -> Encoded:
         record = (*codecs.join(outcome), [change[:6] for change in changes], is_shared)
-        content_type, parts = exact.encode(record, set_order=True)
+        content_type, parts = exact.encode_shared(record, set_order=True)
         return CONTENT_TYPE, [content_type.encode() + b"\n", *parts, *marks, *trailer]
 
     if any(change.names or change.attributes is not None for change in changes):
@@ -86,7 +97,7 @@ def wrap(outcome: Encoded, changes: list[Change], is_shared: bool) -> Encoded:
         return encode(change._replace(items=None) for change in changes)
 
 
-def unwrap(body: Body) -> tuple[str, bytes, list[Change], bool]:
+def unwrap(body: Body) -> tuple[str, bytes, list[Change], Sharing]:
     """The inverse of `wrap`."""
     content_type, _, record = body.partition(b"\n")
     inner_type, inner, changes, is_shared = exact.decode(content_type.decode(), record)
@@ -141,12 +152,13 @@ def _is_needed(change: Change) -> bool:
     return change.holder is None or (change.is_whole and change.holder[-1] != -1)
 
 
-def repeat(roots: tuple[Any, ...], changes: list[Change], is_shared: bool, repeated: dict[int, int]) -> bool:
+def repeat(roots: tuple[Any, ...], changes: list[Change], is_shared: bool, repeated: dict[int, int], is_settled: bool = False) -> bool:
     """Makes the recorded changes. Returns False if it has skipped those of a holder.
 
     Args:
         is_shared: The role's other tasks may have made them. The replay has then made them already.
         repeated: The outline in which earlier calls left each object. Concurrent steps may change the same one.
+        is_settled: See the function of this name.
 
     Raises:
         Unrepeatable: An object is neither as the step found it nor as it left it, or a new item was not recorded.
@@ -179,7 +191,7 @@ def repeat(roots: tuple[Any, ...], changes: list[Change], is_shared: bool, repea
             is_swap = not is_shared and change.items is not None and kinds.outline(items) == change.before
             digest = None if is_swap else kinds.digest(items)
             is_made = not is_swap and change.after in (digest, kinds.digest(items[change.kept :]) if change.kept > LONG_ITEMS else None)
-            if is_made or (is_shared and _may_be_undone(change, items) and not cursors.is_cursor(value)):
+            if is_made or (is_shared and not is_settled and _may_be_undone(change, items) and not cursors.is_cursor(value)):
                 continue
             is_as_found = is_swap or change.before in (digest, kinds.outline(items)) or kinds.outline(whole) == repeated.get(id(value))
             # A generator without a seed starts elsewhere in each replay, and `make_msgid` puts the process's id into a mail.

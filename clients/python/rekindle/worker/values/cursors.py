@@ -24,7 +24,7 @@ from types import GeneratorType
 from typing import Any
 
 from ...codecs.state import SCALARS
-from . import documents, kinds
+from . import documents, kinds, libraries
 from .kinds import Kind, Position
 
 _ITERATOR_MODULES = ("builtins", "collections", "_collections", "itertools", "_csv")
@@ -33,8 +33,8 @@ _TWISTER = struct.Struct("<625I")
 
 
 def kind_of(cls: type, is_whole: bool) -> Kind | None:
-    """Like `kinds.of_class`. Only a whole watch sees these objects."""
-    return kinds.of_class(cls, is_whole) or (_of_class(cls) if is_whole else None)
+    """Like `kinds.of_class`. Only a whole watch sees these objects, and those of `libraries`."""
+    return kinds.of_class(cls, is_whole) or ((_of_class(cls) or libraries.kind_of(cls)) if is_whole else None)
 
 
 def is_cursor(value: object) -> bool:

@@ -10,9 +10,10 @@ from itertools import islice
 from typing import Any
 
 from ... import connections
+from ...codecs.plain import is_secret
 from ...codecs.state import SCALARS
 from ..released import attributes as released
-from . import cursors, kinds
+from . import cursors, kinds, libraries
 from .clients import entry
 
 _withheld: dict[int, dict[str, tuple[Any, Any]]] = {}
@@ -54,7 +55,7 @@ def has_only_locks(holder: object) -> bool:
 
 
 def reaches_connection(holder: object) -> bool:
-    """Whether it or its nearest members hold a resource that is neither a lock nor the role's `ctx`."""
+    """Whether it or its nearest members hold a resource that is no lock, no secret and not the role's `ctx`."""
     return any(map(_is_connection, _resources(holder)))
 
 
@@ -63,8 +64,15 @@ def is_client(holder: object) -> bool:
     return is_declared(holder) or any(_is_connection(it) and not cursors.is_cursor(it) for it in _resources(holder))
 
 
+def reaches_outside(holder: object) -> bool:
+    """Like `is_client`, but what a library keeps in memory is no connection."""
+    connections = (it for it in _resources(holder) if _is_connection(it) and not cursors.is_cursor(it))
+    return not all(map(libraries.is_in_memory, connections))
+
+
 def _is_connection(resource: object) -> bool:
-    return not isinstance(resource, _STATELESS) and not type(resource).__module__.startswith("rekindle.")
+    cls: type = type(resource)
+    return not (isinstance(resource, _STATELESS) or cls.__module__.startswith("rekindle.") or is_secret(cls))
 
 
 def reaches_resource(values: list[Any]) -> bool:

@@ -15,7 +15,7 @@ from types import BuiltinMethodType, CellType, FunctionType, MethodType, SimpleN
 from typing import Any, NamedTuple
 from zlib import crc32
 
-from ... import codecs
+from ... import codecs, masking
 from ...codecs import custom, exact, state
 from ...codecs.custom.codec import Snapshot
 from ...codecs.plain import lineage
@@ -65,12 +65,29 @@ def digest(items: list[Any]) -> int:
 
 
 def encodes(value: Any) -> bool:
+    """Whether it counts as data. Stored digests depend on the answer, so secrets and attrs classes do not."""
+    return can_store(value, is_as_digested=True)
+
+
+def can_store(value: Any, is_as_digested: bool = False) -> bool:
     """Whether a record could hold it."""
     try:
-        exact.encode(value, tables=True)
+        exact.encode(value, tables=True, is_as_digested=is_as_digested)
     except PayloadError:
         return False
     return True
+
+
+def can_restore(value: Any) -> bool:
+    """Like `can_store`, but refuses a declared secret beside an attrs object. A replay would get a client with a masked token."""
+    return can_store(value) and (not has_declared_secret(value) or encodes(value))
+
+
+def has_declared_secret(value: Any) -> bool:
+    """Whether the agent would mask a part of its encoding. False if it has none."""
+    with contextlib.suppress(PayloadError):
+        return masking.declares_secrets() and masking.has_declared_secret(codecs.join(exact.encode(value))[1])
+    return False
 
 
 def is_resource(value: object) -> bool:

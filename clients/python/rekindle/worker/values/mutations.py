@@ -1,7 +1,7 @@
 """Finds what a step changes in the objects that it is given. `change_records` stores that, and repeats it in a replay.
 
 The objects are the arguments, the owner of a bound method and the variables of a closure. Containers, arrays, values
-with a codec, `cursors` and the app's own objects are followed. Connections and other objects of libraries are not, nor are global
+with a codec, `cursors`, `libraries` and the app's own objects are followed. Connections and other objects of libraries are not, nor are global
 variables, which belong to the process and not to the role.
 
 A *holder* is an object of the app with a connection or a lock. It may be a client, whose data describes a connection that
@@ -24,7 +24,7 @@ from ...codecs import state
 from ...codecs.state import SCALARS
 from ...source_files import is_own
 from ..released import attributes as released
-from . import assignments, caches, clients, cursors, holders, kinds
+from . import assignments, caches, clients, cursors, holders, kinds, libraries
 from .change_records import FIRST_ARGUMENT, HALF_READ, LONG_ITEMS, Change, Path, is_captured_scalar, loss
 from .kinds import Kind, holds_resource, may_be_holder
 from .kinds import Unrepeatable as Unrepeatable
@@ -138,6 +138,10 @@ class _Comparison:
         self._objects: list[tuple[Any, Kind, list[Any]]] = []
         self._holders: set[Path] = set()
         self._owners: dict[Path, tuple[Any, list[Any]]] = {}
+        self._libraries: dict[Path, Any] = {}
+        """The objects whose kind is from `libraries`."""
+        self._records: dict[Path, list[Any]] = {}
+        """The contents of those that are records."""
         pending: deque[tuple[Any, Path]] = deque([(roots, ())])
         while pending:
             value, path = pending.pop()
@@ -152,8 +156,15 @@ class _Comparison:
                     self._holders.add(path)
                     pending.appendleft((value, path))
                 continue
+            if kind is libraries.RECORD and path not in self._records:
+                # It may be a client, so it comes last too.
+                self._records[path] = items
+                pending.appendleft((value, path))
+                continue
             self._paths[id(value)] = path
             self._objects.append((value, kind, items))
+            if kind in libraries.KINDS:
+                self._libraries[path] = value
             if not (skips_long_lists and type(value) is list and len(items) > LONG_ITEMS) and not SCALARS.issuperset(map(type, items)):
                 pending += [(item, (*path, at)) for at, item in enumerate(items) if type(item) not in SCALARS]
 
@@ -181,6 +192,11 @@ class _Comparison:
         self._owners = {self._paths[id(value)]: (value, items) for value, kind, items in self._objects if kind.is_object}
         changes = []
         for value, kind, before, after in changed:
+            if self._records and self._is_of_client(self._paths[id(value)], before, after, of_process):
+                continue
+            if self._libraries and (of_library := self._describe_library(value, kind, before, after, of_process)) is not None:
+                changes += of_library
+                continue
             if cursors.is_cursor(value):
                 changes += self._describe_cursor(value, kind, before, after, is_shared)
                 continue
@@ -270,7 +286,7 @@ class _Comparison:
         left = {name for name in names if holders.leaves_alone(client, name, self._role is not None)}
         if is_all_or_nothing:
             return [change._replace(items=None)] if released.may_connect(value, old, new) else [change] + [omission] * bool(left)
-        own = {name for name in names if name not in left and id(new.get(name)) not in self._paths and not kinds.encodes(new.get(name))}
+        own = {name for name in names if name not in left and id(new.get(name)) not in self._paths and not _is_data(new.get(name))}
         lost = [name for name in sorted(own) if not holders.reaches_resource([new[name]])]
         losses = [self._loss(f"what it stored in `{type(client).__name__}.{name}` cannot be encoded") for name in lost]
         clients.note_filled(client, own)
@@ -297,6 +313,44 @@ class _Comparison:
             return [self._loss(f"it has put items into a `{name}` while the role had other tasks")]
         return [self._change(value, kind, before, after, None, False)._replace(is_of_cursor=True)]
 
+    def _is_of_client(self, path: Path, before: list[Any], after: list[Any], of_process: dict[int, Any]) -> bool:
+        """Whether a change is in a record that belongs to the process, or stands for a service.
+
+        Data may have an address too, or be kept by a client. In such a record, only the changes by the app's own code count.
+        """
+        is_outside = False
+        for prefix in (path[:end] for end in range(len(path) + 1)):
+            is_outside |= prefix in self._holders and holders.reaches_outside(self._owners[prefix][0])
+            if prefix not in self._records:
+                continue
+            record, items = self._libraries[prefix], self._records[prefix]
+            if id(record) in of_process or not (items and libraries.RECORD.read(record)) or kinds.has_declared_secret(record):
+                return True
+            is_outside |= libraries.has_address(record)
+            if is_outside and prefix != path and items[path[len(prefix)] - 1] not in self._operations.names:
+                return True
+            if is_outside and prefix == path and not any(map(self._operations.assigns, _changed_names(before, after))):
+                return True
+        return False
+
+    def _describe_library(self, value: Any, kind: Kind, before: list[Any], after: list[Any], of_process: dict[int, Any]) -> list[Change] | None:
+        """None unless the object is one of `libraries`, or a part of one."""
+        path = self._paths[id(value)]
+        prefixes = [path[:end] for end in range(len(path) + 1)]
+        outermost = next((it for it in prefixes if it in self._libraries), None)
+        if outermost is None or any(it in self._owners for it in prefixes[len(outermost) :]):
+            return None
+        owners = ((*self._owners[it], path[len(it)]) for it in prefixes if it in self._holders)
+        # `_is_of_client` has judged the records.
+        enclosing = [self._libraries[it] for it in prefixes if it in self._libraries and it not in self._records]
+        if any(holders.leaves_alone(it, items[at - 1], True) or (enclosing and holders.reaches_outside(it)) for it, items, at in owners):
+            return []
+        if any(id(it) in of_process or not libraries.is_in_memory(it) for it in enclosing):
+            return []
+        if kind is libraries.DATABASE:
+            return [self._loss("it has changed an SQLite database that is only in memory; use a file, or change it outside the step")]
+        return [self._change(value, kind, before, after, None, False)]
+
     def _leads_through_connection(self, path: Path) -> bool:
         owners = ((*self._owners[path[:end]], at) for end, at in enumerate(path) if path[:end] in self._holders)
         return any(holders.leaves_alone(holder, items[at - 1], self._role is not None) for holder, items, at in owners)
@@ -305,7 +359,7 @@ class _Comparison:
         path, kept = self._paths[id(value)], _common_prefix(before, after)
         added = [value.copy()] if kind in kinds.ARRAYS else [(value,)] if kind is kinds.ENCODED else after[kept:]
         moved = {at: self._paths[id(item)] for at, item in enumerate(added) if id(item) in self._paths}
-        if holder == path and self._role is None and not holders.is_declared(value):
+        if kind is libraries.RECORD or (holder == path and self._role is None and not holders.is_declared(value)):
             # Its connection and its credentials stay out of the record.
             same = (at for at in range(kept | 1, min(len(before), len(after)), 2) if before[at] is after[at])
             moved |= {at - kept: (*path, at) for at in same}
@@ -316,7 +370,7 @@ class _Comparison:
         names = tuple((it, str(self._owners[it[:-1]][1][it[-1] - 1])) for it in prefixes if it[:-1] in self._owners)
         attributes = tuple(map(str, before[::2])) if kind.is_object else None
         is_whole = self._role is not None
-        is_stored = kinds.encodes(items) and not (is_whole and kind is kinds.ENCODED and not kinds.can_assign(value))
+        is_stored = kinds.can_restore(items) and not (is_whole and kind is kinds.ENCODED and not kinds.can_assign(value))
         return Change(path, *digests, kept, items if is_stored else None, moved, names, attributes, holder, is_whole, kept < len(before))
 
     def _reaches(self, items: list[Any], ids: set[int]) -> bool:
@@ -414,12 +468,17 @@ def with_members(objects: list[Any]) -> dict[int, Any]:
             members = list(islice(dict.values(value), _MAX_PROCESS_MEMBERS))
         else:
             kind = kinds.of(value)
-            members = kind.read(value) if kind is not None and kind.is_object else caches.clients(value)
+            members = kind.read(value) if kind is not None and kind.is_object else _cached_members(value)
         for member in members:
             if type(member) not in SCALARS and id(member) not in found:
                 found[id(member)] = member
                 pending.append(member)
     return found
+
+
+def _cached_members(function: object) -> list[Any]:
+    results = caches.results(function)
+    return results and caches.clients(function) + list(filter(libraries.is_known, results))
 
 
 def _common_prefix(before: list[Any], after: list[Any]) -> int:
@@ -429,6 +488,11 @@ def _common_prefix(before: list[Any], after: list[Any]) -> int:
         if old is not new and not kinds.is_unchanged(old, new):
             return at
     return min(len(before), len(after))
+
+
+def _is_data(value: object) -> bool:
+    """Whether a replay restores it in a holder. A secret is what a client has logged in with."""
+    return kinds.encodes(value) or (kinds.can_restore(value) and not holders.reaches_resource([value]))
 
 
 def _changed_names(before: list[Any], after: list[Any]) -> list[str]:

@@ -166,4 +166,5 @@ def _fields(cls: Any) -> Iterable[str] | None:
         return [name for name, field in fields.items() if field.repr]
     if dataclasses.is_dataclass(cls) and hasattr(cls.__repr__, "__wrapped__"):
         return [field.name for field in dataclasses.fields(cls) if field.repr]
+    # An attrs class shows none, because generated API clients are such classes, and have their token in a field.
     return getattr(cls, "_fields", None) if issubclass(cls, tuple) else None

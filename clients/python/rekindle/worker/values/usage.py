@@ -12,6 +12,7 @@ from types import FunctionType
 from typing import Any, NamedTuple
 
 from ...codecs.functions import Definition, definition_of, syntax
+from .loop_variables import Source
 
 _STEP_PARAMETERS = 2
 """The name and the function precede the arguments of `ctx.step`."""
@@ -28,6 +29,10 @@ class Captures(NamedTuple):
     """It gets the step's result."""
     reassigned: str | None = None
     """Any other that the role may assign after the step, unless the step declares `compensate_with`."""
+    of_pass: frozenset[str] = frozenset()
+    """Those that belong to one pass of a loop, and the `result` if only other results replace it. See `loop_variables`."""
+    updated: frozenset[str] = frozenset()
+    """Those of `used` and `result` that the role may assign after the step, and that are not in `of_pass`."""
 
 
 def captures(function: object) -> Captures:
@@ -106,8 +111,23 @@ def _captures(definition: Definition) -> Captures:
         passed = [(it.id, at) for at, it in arguments if isinstance(it, ast.Name) and it.id in free and at is not None]
         result = next((name for name in _assigned_from(call, scope) if name in free - used), None)
     is_declared = any(it.arg == "compensate_with" for call, _ in calls for it in call.keywords)
-    later = () if is_declared else sorted((_assigned_later(node, ancestors) & free) - used - {result})
-    return Captures(used, tuple(passed), result, next(iter(later), None))
+    of_pass, updated = _by_assignments(definition, [call for call, _ in calls] or [node], used, result)
+    later = () if is_declared else sorted((_assigned_later(node, ancestors) & free) - used - of_pass - {result})
+    return Captures(used, tuple(passed), result, next(iter(later), None), of_pass, frozenset() if is_declared else updated)
+
+
+def _by_assignments(definition: Definition, steps: list[ast.AST], used: frozenset[str], result: str | None) -> tuple[frozenset[str], frozenset[str]]:
+    """Returns `of_pass` and `updated`."""
+    source = Source(definition.ancestors[-2])
+    of_pass, updated = set(), set()
+    for name in definition.code.co_freevars if definition.code else ():
+        found = [source.assignments(name, step) for step in steps]
+        is_new = all(it.is_target or (it.is_renewed and name in used) or (it.is_reused and name == result) for it in found)
+        if is_new and not any(it.is_updated for it in found):
+            of_pass.add(name)
+        elif (name in used or name == result) and any(it.is_updated or it.is_reused for it in found):
+            updated.add(name)
+    return frozenset(of_pass), frozenset(updated)
 
 
 def _calls_with(definition: Definition, scope: ast.AST) -> list[tuple[ast.Call, ast.AST]]:

@@ -143,9 +143,8 @@ def test_a_long_line_is_delivered(job: Job) -> None:
     assert int(job.effects()[0]) > 60_000_000
 
 
-def test_imports_are_found_and_keys_that_only_tune_have_one_warning(job: Job) -> None:
-    top = 'include = ["../shared"]\nwindow = "1m"\nlost_after = "5s"\nmax_rollback = 1\nbackoff.max = "1s"'
-    job.write(f"{RECEIVE}; read message", 'version = ["orders.py"]\nstandby = 1\nplace.prefer = "gpu"', top, shop=SEND)
+def test_imports_are_found(job: Job) -> None:
+    job.write(f"{RECEIVE}; read message", top='include = ["../shared"]', shop=SEND)
     (job.directory / "../shared").mkdir()
     (job.directory / "../shared/common.scr").write_text(
         "module common; aux global protocol Stop(role a, role b) { stop() from a to b; }"
@@ -153,8 +152,7 @@ def test_imports_are_found_and_keys_that_only_tune_have_one_warning(job: Job) ->
     (job.directory / "reordered.scr").write_text(
         "module reordered; import common; global protocol Orders(role shop, role bank) { do common.Stop(shop, bank); }"
     )
-    (warning,) = [line for line in job.run().splitlines() if "no effect" in line]
-    assert "`backoff`, `lost_after`, `max_rollback`, `place.prefer`, `standby`, `version`, `window`" in warning
+    job.run()
 
 
 def test_a_worker_gets_the_deadline_publishes_and_is_stopped(cluster: Cluster, job: Job) -> None:

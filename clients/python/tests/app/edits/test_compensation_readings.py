@@ -11,6 +11,7 @@ import rekindle
 from rekindle import testing
 from rekindle.worker.steps import snapshots
 from tools.cluster import TIMEOUT, Cluster, until
+from tools.compat.scratch import LOWEST_SERVED_LEVEL
 
 SOURCE = """
 import asyncio, dataclasses
@@ -231,7 +232,7 @@ def test_a_wrong_declaration_is_refused():
 
 @pytest.mark.slow
 def test_the_previous_feature_level_pauses_too(monkeypatch, tmp_path):
-    with Cluster(tmp_path, nodes=1, node_flags=["--highest-level=11"]) as cluster, cluster.client() as client:
+    with Cluster(tmp_path, nodes=1, node_flags=[f"--highest-level={LOWEST_SERVED_LEVEL}"]) as cluster, cluster.client() as client:
         shop = Shop(lambda source: release(monkeypatch, tmp_path, source), cluster.endpoints, client)
         with shop.serving:
             shop.start({"# before": SAVE})

@@ -22,7 +22,7 @@ from helpers.markers import APP, DIARY, KINDS, answer, finish, kinds, make_clust
 import rekindle
 from tools.cluster import ROOT, TIMEOUT, ClusterError, until
 
-WEB = ROOT / "crates" / "web" / "src"
+WEB = ROOT / "frontends" / "web" / "src"
 ONLY_IN_FILES = {"checkpoint", "kept", "limit"}
 # Its stream outlasts the sessions.
 ENDLESS = {"WatchSessions"}

@@ -11,6 +11,7 @@ from helpers.sites import PARCELS, Site, new_key, wrapping_keys
 
 import rekindle
 from tools.cluster import TIMEOUT, cli, until
+from tools.compat.scratch import LOWEST_SERVED_LEVEL
 
 SEEDS = [int(os.environ["REKINDLE_SEED"])] if "REKINDLE_SEED" in os.environ else [1, 2]
 MOVES = 16
@@ -99,7 +100,7 @@ def test_an_encrypted_cluster_refuses_a_new_member_without_the_key(tmp_path):
 
 @pytest.mark.slow
 def test_a_session_outlasts_an_agent_that_has_no_key_yet(tmp_path):
-    with Site(tmp_path / "site", agents=("a", "b"), node_flags=["--highest-level", "11"]) as site, site.client() as client:
+    with Site(tmp_path / "site", agents=("a", "b"), node_flags=[f"--highest-level={LOWEST_SERVED_LEVEL}"]) as site, site.client() as client:
         site.wait_for_agent("b")
         site.cli("agent", "cordon", "b")
         site.deploy(PARCELS)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tools.cluster import ROOT, until
 
-RELAY = ROOT / "agent/src/apps/code/relay.py"
+RELAY = ROOT / "agent/src/shell/code/relay.py"
 
 
 FOREVER = b"\xff" * 8

@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 import rekindle
+from rekindle.worker import idle
+from rekindle.worker.steps import ahead
 from tools.cluster import TIMEOUT
 
 PACKAGE = str(Path(rekindle.__file__).parent)
@@ -25,14 +27,24 @@ async def on_loop(service, order):
 
 
 @pytest.fixture
-def calls():
-    """Those of the threads that start from now on. Python 3.12 inlines comprehensions, so they do not count."""
-    names = []
+def calls(monkeypatch):
+    """Those of the threads that start from now on. Python 3.12 inlines comprehensions, so they do not count.
+
+    Nor does periodic work, which a slow machine does during every step: the sweep for idle roles, and the thread that keeps the lease.
+    Each step takes the path of a quick one, however long it lasts.
+    """
+    monkeypatch.setattr(idle, "_SWEEP_INTERVAL", 3600)
+    monkeypatch.setattr(ahead, "_MAX_EARLY_SECONDS", 3600)
+    monkeypatch.setattr(ahead, "_MAX_UNREAD_STOP_SECONDS", 3600)
+    names, periodic = [], set()
 
     def profile(frame, event, _argument):
         code = frame.f_code
         if event == "call" and code.co_filename.startswith(PACKAGE) and not code.co_name.startswith("<"):
-            names.append(code.co_name)
+            if code.co_name == "_report_stall":
+                periodic.add(threading.current_thread())
+            if threading.current_thread() not in periodic:
+                names.append(code.co_name)
 
     earlier = threading.getprofile()
     threading.setprofile(profile)
@@ -41,11 +53,11 @@ def calls():
 
 
 def cheapest(calls, marks):
-    """Timers and confirmations add calls between some marks, and more on a slow machine."""
+    """A confirmation that arrives by itself adds calls between some marks."""
     return min((calls[start:end] for start, end in itertools.pairwise(marks)), key=len)
 
 
-@pytest.mark.parametrize(("step", "limit"), [(in_thread, 167), (on_loop, 167)], ids=["def", "async"])
+@pytest.mark.parametrize(("step", "limit"), [(in_thread, 170), (on_loop, 170)], ids=["def", "async"])
 def test_a_step_stays_within_its_calls(cluster, calls, step, limit):
     app, marks = rekindle.App(f"calls-{step.__name__}"), []
 

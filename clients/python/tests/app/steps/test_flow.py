@@ -1,6 +1,7 @@
 """Flow control in the Python SDK. The conformance suite runs it on a cluster."""
 
 import asyncio
+import functools
 
 import pytest
 
@@ -54,14 +55,16 @@ def test_no_crash_keeps_a_permit(solo):
 
 def test_a_function_keeps_its_own_limit_argument_and_an_unknown_limit_is_an_error(solo):
     async def role(ctx):
-        own = [await ctx.step("query", lambda limit: limit, limit=value) for value in (10, None, "all")]
+        own = [await ctx.step("query", lambda limit: limit, limit=value) for value in (10, None, (5, 10))]
         with pytest.raises(rekindle.UsageError, match="the app's limits are: `provider`"):
             await ctx.step("charge", lambda: None, limit="provder")
-        return own
+        with pytest.raises(rekindle.UsageError, match=r"functools.partial\(<lambda>, limit='all'\)"):
+            await ctx.step("query", lambda limit: limit, limit="all")
+        return [*own[:2], list(own[2]), await ctx.step("query", functools.partial(lambda limit: limit, limit="all"))]
 
     app = solo(role)
     app.limit("provider", concurrent=1)
-    assert testing.run(app) == [10, None, "all"]
+    assert testing.run(app) == [10, None, [5, 10], "all"]
 
 
 @pytest.mark.parametrize(
@@ -77,3 +80,12 @@ def test_an_invalid_limit_is_rejected(options):
 def test_an_invalid_start_is_rejected_before_it_is_sent(options):
     with rekindle.Client("127.0.0.1:1") as client, pytest.raises(rekindle.InvalidRequest):
         client.start("shop", **options)
+
+
+@pytest.mark.parametrize("empty", [[], ()])
+def test_an_empty_limit_is_refused_because_it_may_be_an_argument(solo, empty):
+    async def role(ctx):
+        with pytest.raises(rekindle.UsageError, match=r"step `query`: an empty `limit`.*functools.partial\(<lambda>, limit="):
+            await ctx.step("query", lambda limit=None: limit, limit=empty)
+
+    testing.run(solo(role))

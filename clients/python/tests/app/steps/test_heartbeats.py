@@ -36,7 +36,7 @@ async def counting(ctx: rekindle.Context) -> list[int]:
 async def silent(ctx: rekindle.Context) -> list[object]:
     with pytest.raises(rekindle.StepTimeout) as timeout:
         await ctx.step("hang", hang, heartbeat_timeout=0.02, idempotent=True)
-    return [str(timeout.value), await ctx.step("own", lambda heartbeat_timeout: heartbeat_timeout, heartbeat_timeout="mine")]
+    return [str(timeout.value), await rekindle.step(lambda heartbeat_timeout: heartbeat_timeout)(heartbeat_timeout="mine")]
 
 
 def test_a_retry_gets_the_progress_of_its_own_call_whatever_crashes() -> None:

@@ -112,17 +112,19 @@ def test_an_outer_step_must_name_every_limit_of_an_inner_one(solo):
     assert testing.run(app) == "paid"
 
 
-def test_a_bad_cost_fails_its_call_and_a_function_keeps_its_own_list(solo):
+def test_a_bad_cost_fails_its_call_and_a_function_keeps_a_list_of_numbers(solo):
     async def role(ctx):
         with pytest.raises(rekindle.UsageError, match="the cost for limit `tokens` must be a number"):
             await ctx.step("ask", len, "text", limit=Permit("tokens", cost=lambda text: text))
         with pytest.raises(rekindle.UsageError, match="names the limit 'tokns'"):
             await ctx.step("ask", len, "text", limit=["tokens", "tokns"])
-        return await ctx.step("query", lambda limit: limit, limit=["rows", 10])
+        with pytest.raises(rekindle.UsageError, match="must name a limit"):
+            await ctx.step("query", lambda limit: limit, limit=["rows", 10])
+        return await ctx.step("query", lambda limit: limit, limit=[20, 10])
 
     app = solo(role)
     app.limit("tokens", rate="100/s")
-    assert testing.run(app) == ["rows", 10]
+    assert testing.run(app) == [20, 10]
 
 
 def test_the_permits_of_a_map_get_its_item():

@@ -1,4 +1,4 @@
-"""A retry around `wait_for` joins the abandoned attempt. With `hedge=True` its code also runs again, in case it hangs."""
+"""A retry around `wait_for` joins the abandoned attempt. In case that hangs, a loop replaces it, and `hedge=True` runs its code again beside it."""
 
 import asyncio
 import functools
@@ -168,9 +168,8 @@ def retry_warnings(handle):
 @pytest.mark.parametrize(
     ("options", "remedies"),
     [
-        ({"idempotent": True}, [(True, True)]),
         ({}, [(True, False)]),
-        ({"idempotent": True, "compensate": print}, [(True, False)]),
+        ({"compensate": print}, [(True, False)]),
         ({"idempotent": True, "timeout": TIMEOUT}, []),
     ],
 )
@@ -199,6 +198,93 @@ def test_any_other_step_runs_once_and_the_session_names_the_remedies(make_provid
     assert len(runs) == 1
 
 
+@pytest.mark.parametrize(("options", "offers_hedge"), [({}, True), ({"compensate": print}, False)])
+def test_a_retry_that_keeps_waiting_leaves_an_idempotent_attempt_alone(make_provider, options, offers_hedge):
+    provider = make_provider(cancel_grace=0.01)
+
+    @rekindle.step(idempotent=True, **options)
+    async def render():
+        runs.append(None)
+        while not releases:
+            await asyncio.sleep(0.01)
+        return "done"
+
+    @provider.app.workflow
+    async def flow(ctx):
+        return await retry_once(render)
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: retry_warnings(handle))
+        releases.append(None)
+        assert (handle.result(TIMEOUT), ["`hedge=True`" in text for text in retry_warnings(handle)]) == ("done", [offers_hedge])
+    assert len(runs) == 1
+
+
+@pytest.mark.parametrize("is_async", [True, False])
+@pytest.mark.parametrize("is_reversible", [False, True])
+@pytest.mark.parametrize("hangs", [1, 2])
+def test_a_loop_replaces_the_hung_attempt_of_an_idempotent_step_under_the_same_key(make_provider, is_async, is_reversible, hangs):
+    provider, starts = make_provider(cancel_grace=0.1, evict_after=0.01), []
+    provider.hold("hang")
+
+    def in_thread():
+        keys.append(rekindle.idempotency_key())
+        if len(keys) <= hangs:
+            provider.gates["hang"].wait()
+        return "paid"
+
+    async def on_loop():
+        keys.append(rekindle.idempotency_key())
+        if len(keys) <= hangs:
+            await asyncio.Event().wait()
+        return "paid"
+
+    pay = rekindle.step(idempotent=True, compensate=refund if is_reversible else None)(on_loop if is_async else in_thread)
+
+    @provider.app.workflow
+    async def flow(ctx):
+        starts.append(None)
+        receipt = await keep_trying(pay)
+        await ctx.signal("end")
+        return await provider.do(receipt)
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: len(keys) > hangs and handle.status().questions)
+        provider.release("hang")
+        until(lambda: handle.status().status == "waiting")
+        handle.send("end")
+        assert (handle.result(TIMEOUT), provider.end(handle), errors) == ("paid", ("completed", []), [])
+    assert (len(starts) > 1, len(set(keys))) == (True, 1)
+
+
+def refund(receipt):
+    errors.append(f"refunded {receipt}")
+
+
+def test_a_slow_idempotent_step_ends_at_last_and_never_runs_twice_at_once(make_provider):
+    provider = make_provider(cancel_grace=0.05)
+
+    @rekindle.step(idempotent=True)
+    async def render():
+        runs.append("begin")
+        try:
+            await asyncio.sleep(0.5)
+        finally:
+            runs.append("end")
+        return "done"
+
+    @provider.app.workflow
+    async def flow(ctx):
+        return await keep_trying(render)
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        assert (handle.result(TIMEOUT), provider.end(handle)) == ("done", ("completed", []))
+    assert runs == ["begin", "end"] * (len(runs) // 2)
+
+
 async def hang_once():
     runs.append(None)
     if len(runs) == 1:
@@ -221,21 +307,18 @@ def test_a_retry_gets_past_an_undeclared_hedged_step_and_any_read(make_provider,
         assert (handle.result(TIMEOUT), retry_warnings(handle)) == ("done", [])
 
 
-def test_a_function_that_takes_a_hedge_keeps_getting_it(provider):
+def test_a_function_gets_its_own_hedge_through_a_partial_or_as_a_declared_step(provider):
     def trade(hedge=None):
         return hedge
-
-    @functools.wraps(hang_once)
-    def wrapper(**kwargs):
-        return kwargs["hedge"]
 
     @provider.app.workflow
     async def flow(ctx):
         declared = rekindle.step(idempotent=True, hedge=True)(trade)
-        return [await ctx.step("a", trade, hedge=True), await ctx.step("b", wrapper, hedge=0.5), await declared(hedge="gold"), await declared()]
+        direct = [await ctx.step("a", trade, idempotent=True, hedge=True), await ctx.step("b", functools.partial(trade, hedge=0.5))]
+        return [*direct, await declared(hedge="gold"), await declared()]
 
     with provider.serve() as client:
-        assert client.start(flow).result(TIMEOUT) == [True, 0.5, "gold", None]
+        assert client.start(flow).result(TIMEOUT) == [None, 0.5, "gold", None]
 
 
 def test_a_replay_takes_the_option_for_no_change(make_provider):

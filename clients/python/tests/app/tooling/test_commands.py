@@ -44,7 +44,7 @@ def test_describe_prints_only_the_manifest(command, tmp_path):
         "protocol": "demo.scr",
         "command": [sys.executable, "-m", "rekindle", "worker", "demo.py"],
         "result_role": "a",
-        "environment": {"PYTHONHASHSEED": "0"},
+        "environment": {"PYTHONHASHSEED": "0", "REKINDLE_SDK_API": "1"},
         "timeout_ms": 5_400_000,
         "keep_ms": 60_000,
         "evict_after_ms": 0,

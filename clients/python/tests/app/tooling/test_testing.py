@@ -182,6 +182,22 @@ def test_a_lasting_exception_pauses_and_is_the_cause(solo):
     assert isinstance(caught.value.__cause__, ZeroDivisionError)
 
 
+def test_the_error_that_began_a_failing_compensation_is_the_cause():
+    app = rekindle.App("travel", max_restarts=1)
+
+    def refuse(_):
+        raise OSError("the provider is down")
+
+    @app.workflow(deterministic=False)
+    async def trip(ctx):
+        await ctx.step("book", int, idempotent=True, compensate=refuse)
+        raise KeyError("visa")
+
+    with pytest.raises(rekindle.SessionPaused, match="could not compensate") as caught:
+        run(trip)
+    assert isinstance(caught.value.__cause__, KeyError)
+
+
 def test_time_is_skipped_also_in_an_async_test(solo):
     async def role(ctx):
         before = ctx.now()

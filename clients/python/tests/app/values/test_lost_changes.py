@@ -7,9 +7,11 @@ import collections
 import configparser
 import csv
 import hashlib
+import heapq
 import io
 import itertools
 import json
+import operator
 import queue
 import random
 import secrets
@@ -109,10 +111,12 @@ def adding_to_a_variable() -> Callable[[int], None]:
         (concurrently(lambda: Cart().add), "assigned `Cart.total`"),
         (concurrently(lambda: Cart(threading.Lock()).add), "assigned `Cart.total`"),
         (concurrently(lambda: Cart().count), "an item of a `dict`"),
+        (concurrently(lambda: (cart := Cart()) and (lambda cents: vars(cart).update(total=cents))), "assigned `Cart.total`"),
+        (concurrently(lambda: (heap := [10]) and (lambda cents: heapq.heappushpop(heap, cents))), "an item of a `list`"),
         (lambda ctx: ctx.step("print", Cart(threading.Lock()).print), "`Cart.receipt` cannot be encoded"),
         (lambda ctx: ctx.step("pay", Api().log_in_and_pay), r'`Api.token` may describe a connection.*connection_state\("token"\)'),
     ],
-    ids=["a variable", "an attribute", "beside a lock", "an item", "not encodable", "a login"],
+    ids=["a variable", "an attribute", "beside a lock", "an item", "`vars`", "a heap", "not encodable", "a login"],
 )
 def test_the_first_run_pauses(body: Body, reason: str) -> None:
     with pytest.raises(testing.Nondeterminism, match=f"{reason}.*return the new value"):
@@ -136,6 +140,49 @@ def test_a_step_and_the_role_may_not_change_one_argument_at_once() -> None:
     changed = threading.Event()
     with pytest.raises(testing.Nondeterminism, match=r"assigned `Cart\.total`"):
         run(body)
+
+
+REVERSE = operator.methodcaller("reverse")
+
+
+@pytest.mark.parametrize("has_other_ended", [False, True])
+def test_a_replay_repeats_a_change_beside_another_task_that_the_code_of_the_step_does_not_show(has_other_ended: bool) -> None:
+    gates = threading.Event(), threading.Event()
+
+    async def body(ctx: Context) -> Any:
+        prices = [10, 30]
+
+        async def change() -> None:
+            await ctx.step("change", lambda: (not has_other_ended or gates[1].wait(60)) and REVERSE(prices))
+            gates[0].set()
+
+        async def other() -> None:
+            await ctx.step("other", lambda: has_other_ended or gates[0].wait(60))
+            gates[1].set()
+
+        await asyncio.gather(change(), other())
+        await ctx.sleep("1h")
+        return await ctx.step("report", list, prices)
+
+    assert run(body) == [30, 10]
+
+
+def test_a_replay_leaves_a_counter_to_the_tasks_that_raise_and_lower_it() -> None:
+    async def body(ctx: Context) -> Any:
+        cart = Cart()
+
+        async def branch(number: int) -> None:
+            for _ in range(3):
+                cart.total += 1
+                await ctx.step(f"quote {number}", cart.quote, number % 2)
+                cart.total -= 1
+                await ctx.step(f"wait {number}", cart.quote, 0)
+
+        await asyncio.gather(*map(branch, range(8)))
+        await ctx.sleep("1h")
+        return await ctx.step("report", int, cart.total)
+
+    assert run(body) == 0
 
 
 def test_the_role_may_change_what_its_running_steps_have_captured() -> None:

@@ -309,7 +309,7 @@ def test_a_compensation_gets_a_long_list_as_it_was() -> None:
 
 @pytest.mark.parametrize(("secret", "content_type"), [("123456", codecs.JSON), ("12.3456", codecs.JSON), ("sk-123456", exact.EXACT)])
 def test_a_result_stays_json_if_a_secret_could_match_its_numbers(secret: str, content_type: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    rows = [{"id": 91234567}] * ROWS
+    rows = [{"id": 91234567} for _ in range(ROWS)]
 
     async def load(ctx: Context) -> bool:
         return bool(await ctx.step("load", lambda: rows) == rows)

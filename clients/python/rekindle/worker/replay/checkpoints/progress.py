@@ -366,7 +366,7 @@ class Progress:
             record["patches"] = sorted(self.patches)
         if self._start.get("stable_keys"):
             record["round"] = self._stable_round
-        content_type, parts = codecs.check_size(exact.encode(record, set_order=True), "the checkpoint")
+        content_type, parts = codecs.check_size(exact.encode_shared(record, set_order=True, parts={"state": record["state"]}), "the checkpoint")
         return content_type + (f"{undo.MARK}0" if saved and "undo" in self._start else ""), parts
 
     def restore(self, content_type: str, body: Body) -> tuple[Any, Compensations, int]:
