@@ -26,8 +26,7 @@ if _IS_COMPARED := "GENERATOR_COMPARISON" in _VARIABLES:
 
 # The workflows of an app share its workers, so `--stops` deploys a second app for the programs that it kills.
 _NAME = "-".join(filter(None, ["generated-python", _VARIABLES.get("GENERATOR_TWIN")]))
-# Release 0.8.0 needs the edition to follow the same rules.
-app = rekindle.App(_NAME, protocol="program.scr", edition=3, environment=_VARIABLES, **_OPTIONS)
+app = rekindle.App(_NAME, protocol="program.scr", environment=_VARIABLES, **_OPTIONS)
 
 _FAILURES: dict[type[Exception], str] = {
     rekindle.StepTimeout: "timeout",

@@ -14,8 +14,7 @@ import { Refused, TIMEOUT_MS, type World, act, isAmongFirst, lookUp, noise, note
 const protocol = "program.scr";
 const { GENERATOR_COMPARISON = "", GENERATOR_TWIN = "" } = process.env;
 const environment = { GENERATOR_COMPARISON, GENERATOR_TWIN };
-// Release 0.8.0 needs the edition to follow the same rules.
-const settings: AppOptions = { protocol, edition: 3, evictAfter: 200, maxRestarts: 5, errors: [Refused], environment };
+const settings: AppOptions = { protocol, evictAfter: 200, maxRestarts: 5, errors: [Refused], environment };
 if (GENERATOR_COMPARISON) Object.assign(settings, { evictAfter: 0, abortTimeout: "1h", processes: 1 });
 export const app = new App(["generated-typescript", GENERATOR_TWIN].filter(Boolean).join("-"), settings);
 

@@ -23,8 +23,7 @@ _CALLERS = 8
 _BEYOND_GRACE_SECONDS = 2.5
 _ROUNDING_SECONDS = 0.01
 
-# Release 0.8.0 needs the edition to follow the same rules.
-app = rekindle.App("generated-scenarios", edition=3, cancel_grace="1s", evict_after="100ms")
+app = rekindle.App("generated-scenarios", cancel_grace="1s", evict_after="100ms")
 
 
 @rekindle.step(idempotent=True)

@@ -13,7 +13,7 @@ from typing import Any
 import rekindle
 from rekindle.client.rollbacks import AffectedStep
 
-from . import model, untaken
+from . import closures, model, untaken
 from .history import History, Violation, note, read_events
 from .kills import Killer
 from .programs import Child, Op, Program, walk
@@ -135,7 +135,7 @@ class Run:
             return False
         note(self._path, "resume", reason, session=handle.id)
         with contextlib.suppress(rekindle.NotPaused, rekindle.SessionEnded):
-            await handle.resume(keep=sorted(untaken.named_in(reason)))
+            await handle.resume(keep=sorted(untaken.named_in(reason)), accept_changes=closures.named_in(reason) is not None)
         return True
 
     async def _resume_children(self) -> None:

@@ -24,7 +24,7 @@ import re
 from itertools import permutations
 from typing import Any
 
-from . import untaken
+from . import closures, untaken
 from .history import Event, History, Session, Violation
 from .programs import Checkpoint, Child, Op, Program, Round, Step, Tasks, walk
 from .retractions import Retractions
@@ -96,6 +96,8 @@ class _Checker:
         if names := untaken.named_in(pause):
             races = [op for op in walk(self._program.ops) if op.kind == "race"]
             return names <= {op.name for op in walk(races) if isinstance(op, Step) and op.compensate}
+        if name := closures.named_in(pause):
+            return closures.may_pause(name, self._program, self._session)
         has_failed = any(self._session.failures(role) > _MAX_RESTARTS for role in ("main", "helper"))
         cause = pause.partition("\nhint: ")[0]
         return has_failed and "replay" not in cause and "rolled back" not in cause

@@ -7,7 +7,7 @@ import { type Attempt, CancelledError, type Context, NotExecuted, TerminalError,
 import { Job } from "./job.js";
 
 type Receipt = [input: unknown, name: string];
-type Value = [first: string[], second: string[], failingUndos: number];
+type Value = [first: string[], second: string[], failingUndos: number, usesClosures?: boolean];
 
 const SOON = { attempts: 2, initial: 10 };
 const NEVER = { initial: 3_600_000, max: 3_600_000 };
@@ -64,6 +64,19 @@ const STEPS = {
   plain: step("plain", act),
 };
 
+/** The steps that have a compensation, as closures. */
+function closure(ctx: Context, input: unknown, word: string): Promise<Receipt> {
+  const [name = ""] = word.split(":");
+  const options = {
+    lock: { idempotent: true },
+    hold: { idempotent: true, timeout: 2000 },
+    order: { unknown: () => search(input, word), timeout: 2000 },
+    insist: { idempotent: true, timeout: 2000, retry: SOON },
+    linger: { idempotent: true, retry: NEVER },
+  }[name];
+  return ctx.step(name, () => act(input, word), { ...options, compensate: revoke, args: [input, word] });
+}
+
 export async function play(ctx: Context, input: unknown): Promise<void> {
   const job = Job.parse(input);
   const script = (ctx.restored ?? (job.value as Value)[job.firstTime("started") ? 0 : 1]) as string[];
@@ -76,7 +89,7 @@ export async function play(ctx: Context, input: unknown): Promise<void> {
       throw new TerminalError("failed");
     } else {
       try {
-        await STEPS[word.split(":")[0] as keyof typeof STEPS](input, word);
+        await ((job.value as Value)[3] ? closure(ctx, input, word) : STEPS[word.split(":")[0] as keyof typeof STEPS](input, word));
       } catch (error) {
         if (error instanceof CancelledError) throw error;
         job.firstTime("caught");

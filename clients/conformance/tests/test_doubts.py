@@ -1,7 +1,7 @@
 """Every SDK gets the same verdict on a step that has acted without succeeding. See `apps/doubts.py`."""
 
 import pytest
-from suites import EDITION, LANGUAGES, Scripts, completes, orphans
+from suites import EDITION, LANGUAGES, Scripts, completes, orphans, reaches
 
 from tools.cluster import until
 
@@ -105,6 +105,41 @@ def test_a_stop_leaves_a_step_that_waits_for_its_retry_in_doubt(play, step, stop
     until(lambda: any(step.errors for step in handle.status().steps))
     getattr(handle, stop)()
     assert verdict(scripts, handle) == expected
+
+
+@pytest.fixture
+def closures(cluster, tmp_path_factory):
+    """Plays a script in TypeScript, with closures as its steps."""
+
+    def start(script):
+        scripts = Scripts(cluster, LANGUAGES["typescript"].format("workflows"), tmp_path_factory.mktemp("closure"))
+        scripts.app += ".doubting"
+        return scripts, scripts.start("doubts", "exception", [script.split(), script.split(), 0, True])
+
+    if EDITION < 3:
+        pytest.skip("roles of earlier releases only list a closure in doubt")
+    return start
+
+
+def test_a_typescript_closure_in_doubt_ends_like_a_top_level_step(closures):
+    names = {"lock", "hold", "order", "insist", "fail"}
+    expected = {script: end for script, end in ENDS.items() if {word.partition(":")[0] for word in script.split()} <= names}
+    sessions = {script: closures(script) for script in expected}
+    scripts, waiting = sessions["linger:raise"] = closures("linger:raise")
+    until(lambda: any(step.errors for step in waiting.status().steps))
+    waiting.cancel()
+    expected["linger:raise"] = ("linger linger undo-linger", "")
+    assert {script: verdict(*session) for script, session in sessions.items()} == expected
+
+
+def test_a_typescript_closure_in_doubt_before_a_checkpoint_pauses_the_failed_session(closures):
+    scripts, handle = closures("hold lock:reset save fail")
+    assert "step `lock` may have taken effect, and cannot be compensated" in reaches(handle, "paused").reason
+    assert scripts.names() == ["hold", "lock", "undo-hold"]
+    handle.resume(accept_changes=True)
+    reaches(handle, "failed")
+    assert verdict(scripts, handle) == ("hold lock undo-hold", "lock")
+    assert verdict(*closures("lock:reset save lock:reset fail")) == ("lock lock undo-lock", "")
 
 
 def test_a_rewind_and_its_dry_run_name_a_running_step(play, cluster):

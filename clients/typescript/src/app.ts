@@ -2,11 +2,11 @@
 
 import { ErrorClasses, type ErrorList } from "./codecs/classes.js";
 import { JSON_TYPE } from "./codecs/envelope.js";
-import { encode } from "./codecs/plain.js";
+import { WITHOUT_TYPES, encode } from "./codecs/plain.js";
 import { type ConfinementOptions, splitConfinement } from "./confinement.js";
 import type { Compensate, Context } from "./context.js";
 import { type Duration, milliseconds } from "./durations.js";
-import { checkEdition, pausesOnChangeByDefault } from "./editions.js";
+import { pausesOnChangeByDefault } from "./editions.js";
 import { AppError } from "./errors.js";
 import { type LimitOptions, declareLimit } from "./flow.js";
 import type { Hook } from "./hooks.js";
@@ -35,7 +35,7 @@ export interface Workflow<Input = unknown, Result = unknown> extends App {
 export type Given<T> = [T][T extends unknown ? 0 : never];
 
 /** The options that a workflow does not inherit from its app. */
-export type WorkflowOptions = Omit<AppOptions, "edition" | "errors" | "environment" | "maxQueued">;
+export type WorkflowOptions = Omit<AppOptions, "errors" | "environment" | "maxQueued">;
 
 /** Where the instances of a role run. */
 export interface HostingOptions {
@@ -51,8 +51,6 @@ export interface AppOptions extends HostingOptions {
   protocol?: string | Protocol;
   /** Which global protocol of that file, if it has several. */
   globalProtocol?: string;
-  /** @deprecated Has no effect, and can be removed. */
-  edition?: 3;
   /**
    * The error classes that steps throw and roles catch, or their base classes, as in `{ Declined }`. Any other error comes back as
    * `StepError`. A class is recorded under its first key; in an array, under its own name, which a minifier changes.
@@ -220,8 +218,7 @@ export class App {
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
     const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, maxConcurrentPerKey, ...ledger } = others;
-    const { edition, claimTimeout, keepCheckpoints, takeover, inheritPriority, widen, strategy, ...policies } = ledger;
-    checkEdition(name, edition);
+    const { claimTimeout, keepCheckpoints, takeover, inheritPriority, widen, strategy, ...policies } = ledger;
     // A workflow inherits what it does not set.
     const { onOrphan = parent ? undefined : "pause", onChange, commit = parent ? undefined : "pipelined", ...rest } = policies;
     rejectUnknown(`app \`${name}\``, rest);
@@ -388,7 +385,7 @@ export class App {
     const { name = `schedule-${this.#schedules.length + 1}`, timezone, input, overlap, maxLate, workflow, ...rest } = options;
     rejectUnknown(`schedule "${cron}"`, rest);
     let hasIntegers = false;
-    const { contentType, body } = encode(input ?? null, () => (hasIntegers = true));
+    const { contentType, body } = encode(input ?? null, { ...WITHOUT_TYPES, hasReleasedIntegers: () => (hasIntegers = true) });
     if (contentType !== JSON_TYPE || hasIntegers) {
       throw new AppError(`schedule "${cron}": the input must be JSON, without bytes, arrays, non-finite numbers or integers from 2^53 on; pass those as strings`);
     }

@@ -308,7 +308,7 @@ export interface Context extends Signals {
    * @param key Names the step. It may be used repeatedly.
    * @throws OutcomeUnknown if a crash interrupted the step, it is not `idempotent`, and no lookup answered.
    * @throws StepError in place of an error whose class the app's `errors` does not list.
-   * @throws PayloadError if the result would not come back equal and of the same type.
+   * @throws PayloadError if the result would not come back equal and of the same type. An object that it holds twice stays one object.
    */
   step<T>(key: string, fn: StepFunction<T>, options?: StepOptions<T>): Promise<T>;
 

@@ -3,6 +3,7 @@
 import { inspect } from "node:util";
 
 const SUMMARY_CHARACTERS = 1000;
+const CAUSE_CHARACTERS = 300;
 const STACK_CHARACTERS = 8000;
 
 /** For a recorded error that has come back as an ancestor of its class: the names of its classes, the most derived first. */
@@ -30,9 +31,37 @@ export function summary(error: unknown): string {
   return text.slice(0, SUMMARY_CHARACTERS).replace(/\s+/g, " ");
 }
 
+/** Like `summary`, followed by the root cause unless the message repeats that. */
+export function diagnosis(error: unknown): string {
+  const text = summary(error);
+  const root = rootCause(error);
+  if (root === error || (root instanceof Error && root.message !== "" && text.includes(root.message))) return text;
+  return `${shorten(text, SUMMARY_CHARACTERS - CAUSE_CHARACTERS)} (caused by ${shorten(summary(root), CAUSE_CHARACTERS)})`;
+}
+
+/** The ellipsis lets a mask recognise a secret that was cut. */
+function shorten(text: string, characters: number): string {
+  return text.length > characters ? `${text.slice(0, characters)}…` : text;
+}
+
+/** Follows the errors in `cause`, and the last member of an `AggregateError`, as of a host with several addresses. */
+function rootCause(error: unknown): unknown {
+  const chain = new Set([error]);
+  // The set grows meanwhile.
+  for (const it of chain) {
+    const inner: unknown = it instanceof Error && (it.cause ?? (it instanceof AggregateError && Array.isArray(it.errors) && it.errors.at(-1)));
+    if (inner instanceof Error) chain.add(inner);
+  }
+  return [...chain].at(-1);
+}
+
 /** The stack, with causes and properties. */
 export function traceback(error: unknown): string {
   const { REKINDLE_CODE_ROOT: copy, REKINDLE_DEV_ROOT: project } = process.env;
-  const text = inspect(error);
+  const root = rootCause(error);
+  const stack = inspect(error);
+  // The inspection leaves out deep causes, and a long one is cut.
+  const isShown = root === error || stack.slice(0, STACK_CHARACTERS).includes((root as Error).message);
+  const text = isShown ? stack : `root cause: ${summary(root)}\n${stack}`;
   return (copy && project ? text.split(copy).join(project) : text).slice(0, STACK_CHARACTERS);
 }

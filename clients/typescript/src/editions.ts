@@ -3,8 +3,6 @@
  * other file of the SDK compares editions.
  */
 
-import { AppError } from "./errors.js";
-
 /** What a role does. The agent and the journal depend on these, so a released set never changes. */
 export interface Rules {
   /** A stop lasts outside `ctx.cleanup`, and the next effect waits for the calls that have lost their callers. */
@@ -27,6 +25,24 @@ export const CURRENT = all(true);
 /** Of a journal without the memo `edition/3`. */
 export const EARLIER = all(false);
 
+/** The rules that a role keeps from its start to its end, because its replays, and those of its receivers, must take the same course. */
+export interface LifelongRules {
+  /** The dates, sets and maps that the role sends keep their types. */
+  readonly keepsTypes: boolean;
+  /** `ctx.random` does not shift the values of `ctx.uuid`. */
+  readonly countsRandomsApart: boolean;
+  /** Before its compensations, the role settles the steps in doubt that the agent cannot reach. */
+  readonly settlesClosures: boolean;
+}
+
+function lifelong(holds: boolean): LifelongRules {
+  return { keepsTypes: holds, countsRandomsApart: holds, settlesClosures: holds };
+}
+
+export const LIFELONG = lifelong(true);
+/** Of a role that release 0.9.0 or an earlier one has begun. */
+export const EARLIER_LIFELONG = lifelong(false);
+
 /** The format of the journals that this process begins. The variable lets the project's tests produce old ones. */
 export function journalEdition(): number {
   const named = process.env["_REKINDLE_JOURNAL_EDITION"];
@@ -40,13 +56,4 @@ export function writesCurrentFormat(): boolean {
 /** The calls in a journal of edition 1 do not. */
 export function pausesOnChangeByDefault(): boolean {
   return journalEdition() !== 1;
-}
-
-/** @throws AppError if an app asks for other rules than the current ones. */
-export function checkEdition(app: string, edition: unknown): void {
-  if (edition === undefined || edition === 3) return;
-  throw new AppError(
-    `app \`${app}\` asks for edition ${JSON.stringify(edition)}, but editions have ended, and every app follows the rules of edition 3\n` +
-      'hint: read the section "From 0.8.0" of docs/guides/operating/upgrades.md, and then remove `edition`',
-  );
 }

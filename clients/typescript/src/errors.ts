@@ -72,7 +72,7 @@ export class StepTimeout extends StepError {
   override readonly code: string = "STEP_TIMEOUT";
 }
 
-/** Throw this in a step's `unknown` lookup if the effect did not happen. The step then runs. */
+/** Throw this in a step's `unknown` lookup if the effect did not happen. The step then runs. In the step itself, it says that this attempt has had no effect, whatever its cause. */
 export class NotExecuted extends RekindleError {
   override readonly code: string = "NOT_EXECUTED";
 }

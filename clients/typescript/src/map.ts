@@ -2,7 +2,7 @@
 
 import type { App, RoleOptions } from "./app.js";
 import * as json from "./codecs/json.js";
-import { decode, encode } from "./codecs/plain.js";
+import { WITHOUT_TYPES, decode, encode } from "./codecs/plain.js";
 import type { Context, StepOptions } from "./context.js";
 import { summary } from "./describe.js";
 import { AppError, CancelledError, NotExecuted, OutcomeUnknown, TerminalError } from "./errors.js";
@@ -317,8 +317,12 @@ function take(state: Writing, outcomes: Outcome[], { name, path, escapeFormulas 
     }
     result.succeeded += 1;
     try {
-      if (path === undefined) result.results.push(value);
-      else state.unwritten += /\.csv$/i.test(path) ? csv(state, value, escapeFormulas) : `${json.stringify(value ?? null).text}\n`;
+      if (path === undefined) {
+        result.results.push(value);
+        continue;
+      }
+      const [row] = decode<unknown[]>(encode([value], WITHOUT_TYPES));
+      state.unwritten += /\.csv$/i.test(path) ? csv(state, row, escapeFormulas) : `${json.stringify(row).text}\n`;
     } catch (problem) {
       throw new TerminalError(`map \`${name}\`: a result cannot be written to ${String(path)}: ${summary(problem)}`);
     }

@@ -20,6 +20,21 @@ const CUT = /(?=…|['"`]\.\.\. \d+ more)/;
 /** Longest first, because one may contain another. A key stays here after the app has removed it from its environment. */
 let spellings: string[] = [];
 let readAt = -Infinity;
+/** Is read before the app can remove them from its environment. */
+const numbers = new Set(declaredSecrets().filter(isNumeric));
+
+/** The declared secrets that could match a part of a number. The agent's mask spares numbers only in plain JSON. */
+export function numericSecrets(): readonly string[] {
+  return [...numbers];
+}
+
+function declaredSecrets(): string[] {
+  return (process.env["REKINDLE_SECRET_NAMES"] ?? "").split(",").map((name) => process.env[name]?.trim() ?? "");
+}
+
+function isNumeric(secret: string): boolean {
+  return /^[\d.+e-]+$/.test(secret);
+}
 
 /** Replaces each declared secret, and each credential of the environment, with asterisks. */
 export function maskSecrets(text: string): string {
@@ -34,7 +49,8 @@ export function maskPreview(text: string): string {
 }
 
 function readEnvironment(): void {
-  const values = (process.env["REKINDLE_SECRET_NAMES"] ?? "").split(",").map((name) => process.env[name]?.trim() ?? "");
+  const values = declaredSecrets();
+  for (const value of values.filter(isNumeric)) numbers.add(value);
   for (const [name, value = ""] of Object.entries(process.env)) {
     const whole = NAME.test(name) || /^sk[-_]/.test(value) ? value.trim().replace(/^Bearer /, "") : "";
     const found = [whole, ...whole.split("\n"), URL_PASSWORD.exec(value)?.[1] ?? ""];

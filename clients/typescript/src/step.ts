@@ -1,5 +1,5 @@
 import { JSON_TYPE } from "./codecs/envelope.js";
-import { decode, encode } from "./codecs/plain.js";
+import { WITHOUT_TYPES, decode, encode } from "./codecs/plain.js";
 import type { StepFunction, StepOptions } from "./context.js";
 import { PayloadError, UsageError } from "./errors.js";
 import { namedPermits } from "./flow.js";
@@ -89,7 +89,7 @@ export function remainingTime(): number | undefined {
  * the latest about once per second, and when the attempt fails. Outside a step, it does nothing.
  */
 export function heartbeat(progress?: unknown): void {
-  const { contentType, body } = encode(progress ?? undefined);
+  const { contentType, body } = encode(progress ?? undefined, WITHOUT_TYPES);
   if (!["", JSON_TYPE].includes(contentType) || body.length > 16 << 10) throw new PayloadError("the progress of a step must be JSON of at most 16 KiB");
   scope.getStore()?.attempt?.pulse.beat(contentType === "" ? undefined : body.toString());
 }

@@ -20,7 +20,7 @@ const BEYOND_JSON = {
 
 test("plain values are JSON where they can be", () => {
   const { contentType, body } = plain.encode({ when: new Date(0), tags: new Set("a"), by: new Map([[1, 2]]) });
-  assert.equal(contentType, "application/json");
+  assert.match(contentType, /^application\/json;/);
   assert.equal(body.toString(), '{"when":"1970-01-01T00:00:00.000Z","tags":["a"],"by":{"1":2}}');
   for (const value of [undefined, null, "\ud800", { $rk: 1 }, BEYOND_JSON]) {
     assert.deepEqual(plain.decode(plain.encode(value)), value);

@@ -3,11 +3,13 @@ import assert from "node:assert/strict";
 import { decode } from "../src/codecs/plain.js";
 import type { Context, RoleFunction } from "../src/index.js";
 import type { Start } from "../src/worker/transport/frames.js";
-import { Agent, type Frame, appOf, message, only, resultOf, types } from "./agent.js";
+import { Agent, type Frame, appOf, memosOf, message, only, resultOf, types } from "./agent.js";
 import { test } from "./limit.js";
 
 const POOL = { item: "item", stop: "stop" };
 const FAMILIES = { w: { size: 1, pool: POOL } };
+/** Those of the latest role that has started without a checkpoint. */
+let firstMemos: Record<string, string> = {};
 
 /** Starts a role that saves at every opportunity, optionally from the last checkpoint in `earlier`. */
 async function start(
@@ -18,7 +20,9 @@ async function start(
   const agent = new Agent(appOf(run, { checkpointEvery: 1 }));
   const saved = earlier.filter(({ type }) => type === "checkpoint").pop();
   if (saved !== undefined) await agent.send({ type: "restore", payload: saved.payload });
-  return [agent, await agent.start({ families })];
+  const frames = await agent.start({ families, ledger: { matching: { memos: saved && firstMemos } } });
+  if (saved === undefined) firstMemos = memosOf(frames);
+  return [agent, frames];
 }
 
 /** Answers a request with a message that makes `w[1]` free. */
@@ -43,8 +47,8 @@ test("dispatch resumes from its own checkpoint with the next item", async () => 
 });
 
 function* lazyIds(ctx: Context): Generator<string> {
-  const batch = ctx.uuid();
-  for (let count = 0; count < 3; count++) yield batch + ctx.uuid();
+  const batch = ctx.uuid() + ctx.random();
+  for (let count = 0; count < 3; count++) yield batch + ctx.uuid() + ctx.random();
 }
 
 const DRAWING: Record<string, RoleFunction> = {
@@ -65,7 +69,7 @@ for (const [place, dispatch] of Object.entries(DRAWING)) {
   test(`values drawn ${place} are the same after each restore`, async () => {
     const run: RoleFunction = async (ctx) => {
       await dispatch(ctx, undefined);
-      await ctx.output(ctx.uuid());
+      await ctx.output([ctx.uuid(), ctx.random()]);
     };
     const [through] = await start(run);
     let earlier = await ready(through, 1);

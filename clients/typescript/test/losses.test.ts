@@ -4,8 +4,9 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { request } from "node:http";
 import { type AddressInfo, type Socket, createServer } from "node:net";
+import { inspect } from "node:util";
 
-import { App, type Context, TerminalError, idempotencyKey, step } from "../src/index.js";
+import { App, type Attempt, type Context, NotExecuted, TerminalError, idempotencyKey, step } from "../src/index.js";
 import { causeOf } from "../src/worker/steps/misses.js";
 import type { Matching } from "../src/worker/transport/frames.js";
 import { Agent, type Frame, appOf, only } from "./agent.js";
@@ -37,6 +38,33 @@ test("a timeout or a lost connection may have acted, and a refusal has not", asy
   assert.equal(causeOf(coded({ code: 4, metadata: {} })), "unsure");
   assert.equal(causeOf(Object.assign(new TerminalError("failed"), { cause: coded({ code: "ECONNRESET" }) })), "unsure");
   assert.equal(causeOf(new TerminalError("declined")), "terminal");
+});
+
+test("a lost connection of a driver or of axios, and status 504, may have acted", () => {
+  class SocketClosedUnexpectedlyError extends Error {}
+  class MongoNetworkError extends Error {}
+  class MongoServerSelectionError extends Error {}
+  const error = (fields: object, message = "failed"): Error => Object.assign(new Error(message), fields);
+  const terminated = error({}, "Connection terminated unexpectedly");
+  const lost = [
+    ...["08006", "40003", "57P01", "PROTOCOL_CONNECTION_LOST", "P1017"].map((code) => error({ code })),
+    ...[{ status: 504 }, { statusCode: 504 }, { response: { status: 504 } }, { $metadata: { httpStatusCode: 504 } }].map((it) => error(it)),
+    ...[{ code: "ERR_CANCELED" }, { code: "ERR_BAD_RESPONSE" }, { code: "ERR_BAD_RESPONSE", response: { status: 200 } }].map((it) => error({ isAxiosError: true, ...it })),
+    terminated,
+    error({ original: terminated }),
+    new SocketClosedUnexpectedlyError(),
+    new MongoNetworkError(),
+  ];
+  for (const thrown of lost) assert.equal(causeOf(thrown), "unsure", inspect(thrown));
+  const plain = [
+    ...["23505", "08001", "57P03", "ER_DUP_ENTRY", 504].map((code) => error({ code })),
+    ...[402, 409, 500, 502, 503].map((status) => error({ isAxiosError: true, code: "ERR_BAD_RESPONSE", response: { status } })),
+    error({ cause: terminated }, "Connection terminated due to connection timeout"),
+    new MongoServerSelectionError("down", { cause: new MongoNetworkError() }),
+    new MongoNetworkError("down", { cause: error({ code: "ECONNREFUSED" }) }),
+    new NotExecuted("the provider has no such payment", { cause: error({ status: 504 }) }),
+  ];
+  for (const thrown of plain) assert.equal(causeOf(thrown), "raised", inspect(thrown));
 });
 
 type Send = (url: string, method: string) => Promise<unknown>;
@@ -73,6 +101,9 @@ test("an HTTP request without a response may have acted, whichever error the ste
     assert.equal(await causeAfter(send, "POST", (socket) => socket.destroy()), "unsure");
     assert.equal(await causeAfter(send, "POST", (_socket, giveUp) => giveUp()), "unsure");
     assert.equal(await causeAfter(send, "POST", (socket) => socket.end("HTTP/1.1 402 Payment Required\r\ncontent-length: 0\r\n\r\n")), "raised");
+    const gateway = (socket: Socket): unknown => socket.end("HTTP/1.1 504 Gateway Timeout\r\ncontent-length: 0\r\n\r\n");
+    assert.equal(await causeAfter(send, "POST", gateway), "unsure");
+    assert.equal(await causeAfter(send, "GET", gateway), "raised");
     assert.equal(await causeAfter(send, "POST"), "raised");
     assert.equal(await causeAfter(send, "GET", (socket) => socket.destroy()), "raised");
   }
@@ -200,6 +231,34 @@ test("a retry after a timer has won its race waits for the first call", async ()
   assert.deepEqual(await untaken("sleep charge", run), []);
   assert.deepEqual(await untaken("sleep sleep charge taxi", (ctx) => run(ctx).then(() => book(ctx, "taxi"))), ["charge"]);
   assert.equal(steps(await play("sleep", retrying((_, round) => charge(round)))), "charge charge");
+});
+
+/** Retries a step once around a race, and returns the frames up to the outcome of its one attempt. */
+async function hedged(run: (attempt: Attempt) => Promise<string>): Promise<Frame[]> {
+  const agent = new Agent(new App("test", { cancelGrace: 1 }).role("a", retrying((ctx) => ctx.step("pay", run, { args: [], idempotent: true }))));
+  const first = await agent.start();
+  const frames = await agent.send({ type: "run", request: only(first, "step").request }, { type: "fired", request: only(first, "sleep").request, now: 1 });
+  while (!frames.some(({ type }) => type === "complete")) frames.push(...(await agent.send()));
+  return frames;
+}
+
+test("a retry of an idempotent step runs it again under the same key if the first run hangs", async () => {
+  const attempts: Attempt[] = [];
+  const frames = await hedged((attempt) => (attempts.push(attempt) === 1 ? new Promise(ignore) : Promise.resolve("paid")));
+  assert.equal(only(frames, "complete").payload.body.toString(), '"paid"');
+  assert.equal(steps(frames), "");
+  assert.equal(attempts[0]?.idempotencyKey, attempts[1]?.idempotencyKey);
+  assert.ok(attempts[0]?.signal.aborted);
+});
+
+test("a provider's refusal of that second run does not fail a first one that is only slow", async () => {
+  let finish: ((result: string) => void) | undefined;
+  const frames = await hedged(async () => {
+    if (finish === undefined) return new Promise((resolve) => (finish = resolve));
+    setImmediate(finish, "paid");
+    throw new TerminalError("the key is in use");
+  });
+  assert.equal(only(frames, "complete").outcome, "ok");
 });
 
 test("a replay joins only the calls that its first run has joined", async () => {

@@ -188,7 +188,7 @@ test("a replay keeps the verdict on a signal", async () => {
   only(await run(undefined, [...paused, ...discarded]), "listen");
 });
 
-test("an app has safe defaults, explicit options win, and an old edition is refused", () => {
+test("an app has safe defaults, explicit options win, and an edition is refused", () => {
   const settings = (options: AppOptions, onChange?: "pause" | "report"): unknown[] => {
     const app = new App("test", options);
     const { pausesOnChange } = app.workflow("w", async () => 1, { onChange });
@@ -196,8 +196,7 @@ test("an app has safe defaults, explicit options win, and an old edition is refu
   };
   assert.deepEqual(settings({}), ["pause", "pipelined", true]);
   assert.deepEqual(settings({ commit: "sync" }, "report"), ["pause", "sync", false]);
-  assert.deepEqual(settings({ edition: 3 }), settings({}));
-  for (const edition of [1, 2, 4]) assert.throws(() => settings({ edition: edition as never }), /"From 0.8.0" of docs\/guides\/operating\/upgrades.md/);
+  assert.throws(() => settings({ edition: 3 } as AppOptions), /has no option `edition`/);
   assert.throws(() => settings({ onChange: "stop" as never }), /`onChange` must be/);
 });
 

@@ -29,9 +29,9 @@ function build(body: string, head = "", options = "{}"): () => Agent {
 }
 
 /** Fires each timer at the time of its round. */
-async function run(agent: Agent, checkpoint?: Frame): Promise<Frame[]> {
+async function run(agent: Agent, checkpoint?: Frame, memos = {}): Promise<Frame[]> {
   if (checkpoint) await agent.send({ type: "restore", payload: checkpoint.payload });
-  const frames = await agent.start({ ...MATCHING, now: checkpoint ? 99 : 0 });
+  const frames = await agent.start({ ledger: { matching: { memos } }, now: checkpoint ? 99 : 0 });
   for (const frame of frames) {
     if (frame.type === "sleep") frames.push(...(await agent.send({ type: "fired", request: frame.request, now: parseInt(frame.key) + 1 })));
   }
@@ -64,10 +64,11 @@ for (const draw of ["ctx.uuid()", "draw()"]) {
           ${atEnd ? "await ctx.checkpoint(round + 1);" : ""}
         }`;
       let frames = await run(build(code)());
+      const memos = memosOf(frames);
       for (const edited of [`// ctx.uuid()\n${code}`, `\n\n${code}`, minify(code, "abcdef"), minify(code, "fedcba"), code]) {
         const at = frames.findIndex(({ type }) => type === "checkpoint");
         const expected = outputs(frames.slice(at));
-        frames = await run(build(edited)(), frames[at]);
+        frames = await run(build(edited)(), frames[at], memos);
         assert.deepEqual(outputs(frames), expected, edited);
       }
     });

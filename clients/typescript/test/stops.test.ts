@@ -166,14 +166,6 @@ test("a role's own error loses no result that it has awaited beside a background
   assert.deepEqual([key, interrupted], ["0/step/audit/1", undefined]);
 });
 
-test("an app may keep its own field named `priority` on its context", async () => {
-  const agent = await started(async (ctx) => {
-    const own = Object.assign(ctx as object, { priority: "high" });
-    await act(ctx, own.priority);
-  });
-  assert.equal(only(await agent.step(1), "done").error, undefined);
-});
-
 for (const [edition, graceMs] of [[2, undefined], [3, 60_000]] as const) {
   test(`in a journal of edition ${edition}, the loser of a race is abandoned when its role returns`, async () => {
     const agent = await started((ctx) => Promise.race([act(ctx, "book"), ctx.sleep(1)]), edition);

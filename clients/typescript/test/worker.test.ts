@@ -3,7 +3,7 @@ import { once } from "node:events";
 
 import { decode, encode } from "../src/codecs/plain.js";
 import { App, CancelledError, type Context, StepError, Timeout } from "../src/index.js";
-import { Agent, appOf, message, only, resultOf, types } from "./agent.js";
+import { Agent, appOf, memosOf, message, only, resultOf, types } from "./agent.js";
 import { test } from "./limit.js";
 
 test("each answer runs its continuations before the next one is handed over", async () => {
@@ -172,7 +172,7 @@ test("a checkpoint carries named compensations, and refuses others", async () =>
 test("a restored role draws the same values and keys as one that ran through", async () => {
   const app = appOf(
     async (ctx) => {
-      const before = ctx.uuid();
+      const before = [ctx.uuid(), ctx.random()];
       for (let round = Number(ctx.restored ?? 0); ; round++) {
         await ctx.checkpoint(round);
         await ctx.output([round, before, ctx.random()]);
@@ -182,12 +182,24 @@ test("a restored role draws the same values and keys as one that ran through", a
     { checkpointEvery: 2 },
   );
   const [through, restored] = [new Agent(app), new Agent(app)];
-  await through.start();
+  const memos = memosOf(await through.start());
   const expected = await through.send({ type: "fired", request: 1, now: 1 });
   await restored.send({ type: "restore", payload: only(expected, "checkpoint").payload });
-  const actual = await restored.start();
+  const actual = await restored.start({ ledger: { matching: { memos } } });
   assert.deepEqual(decode(only(actual, "output").payload), decode(only(expected, "output").payload));
   assert.equal(only(actual, "sleep").key, only(expected, "sleep").key);
+});
+
+test("the outcome of a step and the failure of its role name the root cause", async () => {
+  const refused = new AggregateError([new Error("connect ECONNREFUSED ::1:80"), new Error("connect ECONNREFUSED 127.0.0.1:80")]);
+  const load = (): Promise<never> => Promise.reject(new Error("no rates", { cause: new TypeError("fetch failed", { cause: refused }) }));
+  const agent = new Agent(appOf((ctx) => ctx.step("load", load, { readonly: true })));
+  await agent.start();
+  const { error, outcome, payload } = only(await agent.send({ type: "run", request: 1 }), "complete");
+  assert.equal(error, "Error: no rates (caused by Error: connect ECONNREFUSED 127.0.0.1:80)");
+  const failed = only(await agent.send({ type: "result", request: 1, outcome, order: 1, now: 0, payload }), "failed");
+  assert.equal(failed.error, error);
+  assert.match(failed.traceback ?? "", /ECONNREFUSED/);
 });
 
 test("gather sorts by index, and a branch that the runtime took changes later keys", async () => {

@@ -120,10 +120,12 @@ impl Call {
     }
 }
 
+#[rekindle_sdk::step]
 pub(crate) async fn buy(call: Call) -> Result<Done> {
     call.perform("buy").await
 }
 
+#[rekindle_sdk::step]
 pub(crate) async fn sell(call: Call) -> Result<Done> {
     call.perform("sell").await
 }

@@ -9,7 +9,7 @@ use rekindle_sdk::{App, Context, Error, ErrorKind, Message, OnOrphan, Result, Re
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::calls::{Call, Done, Script, TIMEOUT, buy, look_up, reverse, sell};
+use crate::calls::{BUY, Call, Done, SELL, Script, TIMEOUT, look_up, reverse};
 use crate::world::World;
 
 const PAIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/generator-app/pair.scr");
@@ -181,11 +181,7 @@ impl<'a> Task<'a> {
             id: action.id,
             script: action.script.clone(),
         };
-        let step = if action.function == "buy" {
-            self.ctx.step_with(&action.name, buy, call)
-        } else {
-            self.ctx.step_with(&action.name, sell, call)
-        };
+        let step = self.ctx.run_as(&action.name, if action.function == "buy" { BUY } else { SELL }, call);
         let step = match action.recovery.as_str() {
             _ if action.kind == "read" => step.readonly(),
             "idempotent" => step.idempotent(),
@@ -316,8 +312,8 @@ pub(crate) fn add_workflows(mut app: App) -> App {
         }
     }
     app.add_workflow(App::without_protocol("errand").role_with("errand", errand, shared()).max_restarts(MAX_RESTARTS))
-        .step("buy", buy)
-        .step("sell", sell)
+        .add_step(BUY)
+        .add_step(SELL)
         .step("look_up", look_up)
         .compensation("reverse", reverse)
 }

@@ -81,6 +81,7 @@ async fn exchange(origin: &Origin, message: Value) -> Result<u64> {
     std::future::pending().await
 }
 
+#[rekindle_sdk::step]
 async fn perform(mut request: Request) -> Result<Reply> {
     if request.key.is_empty() {
         request.key = idempotency_key()?;
@@ -94,7 +95,7 @@ async fn undo(Reply { origin, value }: Reply) -> Result {
 }
 
 async fn step(ctx: &Context, request: Request) -> Result<u64> {
-    let step = ctx.step_with(&request.name, perform, request.clone());
+    let step = ctx.run_as(&request.name, PERFORM, request.clone());
     let step = match request.kind.as_str() {
         "read" => step.readonly(),
         "book" | "hold" => step.idempotent().compensate(undo),
@@ -217,7 +218,7 @@ pub(crate) fn app() -> App {
     declare(NAME)
         .max_restarts(1000)
         .environment(SWITCH, "1")
-        .step("perform", perform)
+        .add_step(PERFORM)
         .compensation("undo", undo)
         .add_workflow(declare("kept").keep_checkpoints(8))
         .add_workflow(App::without_protocol("errand").role_with("errand", errand, shared()))

@@ -89,6 +89,7 @@ impl Call {
     }
 }
 
+#[rekindle_sdk::step]
 async fn serve(call: Call) -> Result<Call> {
     let Call { world, op } = &call;
     if attempt()? <= op.errors {
@@ -178,7 +179,7 @@ impl<'a> Role<'a> {
             _ => {
                 let retry = Retry::default().attempts(op.errors + 1).initial(duration).max(duration);
                 let call = Call { world: world.clone(), op: op.clone() };
-                let step = ctx.step_with(&name, serve, call).retry(retry).cancel_grace(HOUR);
+                let step = ctx.run_as(&name, SERVE, call).retry(retry).cancel_grace(HOUR);
                 let step = match op.recovery.as_str() {
                     "idempotent" => step.idempotent(),
                     "lookup" => step.lookup(find),
@@ -212,7 +213,7 @@ async fn run_role(ctx: Context, Job { op, path, workflow }: Job) -> Result {
 pub(crate) fn add_workflow(app: App) -> App {
     let workflow = App::without_protocol("stops").role_with("stops", run_role, RoleSettings::default().processes(1));
     app.add_workflow(workflow.max_restarts(1000).evict_after(Duration::ZERO).abort_timeout(HOUR))
-        .step("serve", serve)
+        .add_step(SERVE)
         .step("find", find)
         .compensation("release", release)
 }

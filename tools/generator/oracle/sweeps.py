@@ -11,7 +11,7 @@ had got the result. The mode fails if there is none. It adds two rules to those 
 * `lost`: no such step has a compensation, or belongs to a workflow without pipelining.
 * `missed`: each point gets its kill within five runs.
 
-The points are those that a role can observe. The simulation in `agent/app-core/tests/it/jobs/pipelining.rs` kills the
+The points are those that a role can observe. The simulation in `agent/core/tests/it/jobs/pipelining.rs` kills the
 agent after every frame.
 """
 

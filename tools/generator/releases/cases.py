@@ -4,8 +4,7 @@ The programs have no kills, timeouts or evictions, and each race has one possibl
 other roles wherever they are, still depends on timing. With `--previous OLD_BINARY old/clients/python`, a paused
 program that differs runs up to 410 more times on the old release, and passes only if one of those runs has exactly the
 new outcome. The programs gain compensations that read changed objects, and in Python objects that hold a connection
-across a replay. Both have the declarations without which a session would pause. A step that loses its connection has no
-lookup, because release 0.8.0 retries it without one.
+across a replay. Both have the declarations without which a session would pause.
 """
 
 from __future__ import annotations
@@ -119,7 +118,4 @@ class _Rewriter(Dice):
             step.crash, step.errors, step.lookup_errors = None, 0, 0
         elif step.crash or step.timeout:
             step.crash = "lost request" if step.crash == "before" or step.timeout == "hang" else "lost reply"
-            if step.recovery == "lookup":
-                # The retry of release 0.8.0 skips the lookup after such a loss, and repeats the effect.
-                step.recovery = "none"
         step.timeout = None

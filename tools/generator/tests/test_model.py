@@ -4,7 +4,7 @@ import pytest
 
 from tools.generator.history import Event, History
 from tools.generator.model import check
-from tools.generator.programs import Child, Op, Program, Round, Step, Tasks
+from tools.generator.programs import Checkpoint, Child, Op, Program, Round, Step, Tasks
 
 A, B = "1/0/a", "1/0/b"
 """Receipts of step 1 with two idempotency keys."""
@@ -87,6 +87,17 @@ def test_a_late_success_is_undone_or_reported():
     assert rules(program, events + undoes(A), result=["timeout"]) == []
     assert rules(program, events, result=["timeout"], orphans=REPORTED) == []
     assert rules(program, events, result=["timeout"], gone={"p"}) == ["late"]
+
+
+def test_a_closure_pauses_only_in_doubt_and_with_a_checkpoint():
+    pause = [("resume", 0, "step `step-1` may have taken effect, and cannot be compensated", "", "")]
+    booking = step("idempotent", compensate=True, timeout="hang")
+    program = Program([booking, Checkpoint("checkpoint", 2, repeat=True)], "fail")
+    doubt = [*runs(A), ("value", 1, "timeout"), *pause]
+    assert rules(program, doubt, "failed", orphans=REPORTED) == []
+    assert rules(program, doubt, "failed") == ["late"]
+    assert rules(Program([booking], "fail"), doubt, "failed", orphans=REPORTED) == ["status"]
+    assert rules(program, returns(A) + pause + undoes(A), "failed") == ["status"]
 
 
 @pytest.mark.parametrize(("receipt", "broken"), [(B, []), (A, ["undo"])])

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn declare(app: App) -> App {
     let workflow = |name: &str, settings| App::without_protocol(name).role_with(name, play, settings);
-    app.step("act", act)
+    app.add_step(ACT)
         .step("search", search)
         .compensation("revoke", revoke)
         .add_workflow(workflow("doubting", RoleSettings::default().checkpoint_every(1)))
@@ -28,6 +28,7 @@ fn run_number(job: &Job, name: &str) -> Result<usize> {
     Ok((0..100).find(|number| job.first_time(&format!("{name}-{number}"))).ok_or("too many runs")?)
 }
 
+#[rekindle_sdk::step]
 async fn act((job, word): (Job, String)) -> Result<Receipt> {
     let (name, endings) = word.split_once(':').unwrap_or((&word, ""));
     let ending = endings.split(',').nth(run_number(&job, name)?);
@@ -67,7 +68,7 @@ fn search((job, word): (Job, String)) -> Ready<Result<Receipt>> {
 
 fn step(ctx: &Context, job: &Job, word: &str) -> Step<Receipt> {
     let name = word.split_once(':').map_or(word, |(name, _)| name);
-    let step = ctx.step_with(name, act, (job.clone(), word.to_owned()));
+    let step = ctx.run_as(name, ACT, (job.clone(), word.to_owned()));
     let soon = Retry::default().attempts(2).initial(Duration::from_millis(10));
     let never = Retry::default().initial(Duration::from_hours(1)).max(Duration::from_hours(1));
     match name {

@@ -46,8 +46,9 @@ fn record(prefix: &str, payment: Payment) -> Result<Payment> {
     if item.ends_with('?') && job.first_time(item) { Err("the provider is down".into()) } else { Ok(payment) }
 }
 
-fn perform(payment: Payment) -> Ready<Result<Payment>> {
-    ready(record("", payment))
+#[rekindle_sdk::step]
+async fn perform(payment: Payment) -> Result<Payment> {
+    record("", payment)
 }
 
 fn refund(payment: Payment) -> Ready<Result> {
@@ -63,7 +64,7 @@ async fn load<T: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 
 async fn play(ctx: Context, job: Job) -> Result<Vec<String>> {
     let script: Vec<String> = serde_json::from_value(job.value[usize::from(!job.first_time("started"))].clone())?;
     let step = |name: &str, item: &str| {
-        ctx.step_with(name, perform, Payment { job: job.clone(), item: item.to_owned() }).idempotent()
+        ctx.run_as(name, PERFORM, Payment { job: job.clone(), item: item.to_owned() }).idempotent()
     };
     let mut results = Vec::new();
     for word in &script {

@@ -45,6 +45,7 @@ async fn lead(ctx: Context, job: Job) -> Result {
     Ok(ctx.send("hand[*]", "stop", &()).await?)
 }
 
+#[rekindle_sdk::step]
 async fn pay(job: Job) -> Result {
     job.record(&format!("pay {}", idempotency_key()?))?;
     job.first_time("paying");
@@ -54,7 +55,7 @@ async fn pay(job: Job) -> Result {
 
 async fn hand(ctx: Context, job: Job) -> Result {
     while ctx.receive("lead").await?.label == "item" {
-        ctx.step_with("pay", pay, job.clone()).idempotent().await?;
+        ctx.run(PAY, job.clone()).idempotent().await?;
         ctx.send("lead", "ready", &()).await?;
     }
     Ok(())

@@ -18,8 +18,8 @@ pub(crate) fn declare(app: App) -> App {
             settings.nondeterministic(),
         )
     };
-    app.step("perform", perform)
-        .step("rent", rent)
+    app.add_step(PERFORM)
+        .add_step(RENT)
         .step("find", find)
         .compensation("undo", undo)
         .add_workflow(workflow("reporting", RoleSettings::default().checkpoint_every(1000)).on_orphan(OnOrphan::Report))
@@ -34,12 +34,14 @@ fn record(prefix: &str, (job, effect): Effect) -> Result<Effect> {
     Ok((job, effect))
 }
 
-fn perform(effect: Effect) -> Ready<Result<Effect>> {
-    ready(record("", effect))
+#[rekindle_sdk::step]
+async fn perform(effect: Effect) -> Result<Effect> {
+    record("", effect)
 }
 
-fn rent(effect: Effect) -> Ready<Result<Effect>> {
-    ready(effect.0.record(&effect.1).map(|_| effect))
+#[rekindle_sdk::step]
+async fn rent(effect: Effect) -> Result<Effect> {
+    effect.0.record(&effect.1).map(|_| effect)
 }
 
 fn undo(effect: Effect) -> Ready<Result> {
@@ -57,11 +59,11 @@ pub(crate) fn step(ctx: &Context, job: &Job, word: &str, effect: &str) -> Step<E
     let input = (job.clone(), effect.to_owned());
     match name {
         "closure" => ctx.step(name, move || perform(input.clone())).idempotent(),
-        "reserve" => ctx.step_with(name, perform, input).idempotent().compensate(undo),
-        "rent" => ctx.step_with(name, rent, input).idempotent().compensate(undo),
-        "book" => ctx.step_with(name, perform, input).lookup(find).compensate(undo),
-        "read" => ctx.step_with(name, perform, input).readonly(),
-        _ => ctx.step_with(name, perform, input).idempotent(),
+        "reserve" => ctx.run_as(name, PERFORM, input).idempotent().compensate(undo),
+        "rent" => ctx.run_as(name, RENT, input).idempotent().compensate(undo),
+        "book" => ctx.run_as(name, PERFORM, input).lookup(find).compensate(undo),
+        "read" => ctx.run_as(name, PERFORM, input).readonly(),
+        _ => ctx.run_as(name, PERFORM, input).idempotent(),
     }
 }
 

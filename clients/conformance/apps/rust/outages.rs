@@ -36,6 +36,7 @@ fn note(event: &str, id: &str, key: &str) -> Result {
     Ok(File::options().append(true).open("effects")?.write_all(line.as_bytes())?)
 }
 
+#[rekindle_sdk::step]
 async fn charge(order: Order) -> Result<Receipt> {
     let key = idempotency_key()?;
     let running = rekindle_sdk::cancellation()?;
@@ -76,7 +77,7 @@ async fn talk(ctx: Context, order: Order) -> Result<Receipt> {
 }
 
 async fn order(ctx: Context, order: Order) -> Result<usize> {
-    let charge = || ctx.step_with("charge", charge, order.clone());
+    let charge = || ctx.run(CHARGE, order.clone());
     let speaker = ctx.clone();
     let step = match order.kind.as_str() {
         "stream" => ctx.step("charge", move || talk(speaker.clone(), order.clone())),

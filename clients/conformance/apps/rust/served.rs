@@ -76,6 +76,7 @@ async fn greet(_: Context, person: Person) -> Result<String> {
     Ok(format!("hello{}", person.name))
 }
 
+#[rekindle_sdk::step]
 async fn charge(cents: u64) -> Result {
     note("charge")?;
     Err(Declined::OverLimit { cents }.into())
@@ -90,7 +91,7 @@ async fn notify() -> Result {
 async fn pay(ctx: Context, cents: u64) -> Result<String> {
     tracing::info!("before the charge");
     let name = std::env::var("STEP").unwrap_or_else(|_| "charge".to_owned());
-    let charge = ctx.step_with(&name, charge, cents).retry(Retry::default().attempts(2));
+    let charge = ctx.run_as(&name, CHARGE, cents).retry(Retry::default().attempts(2));
     let Err(Declined::OverLimit { cents }) = charge.catch().await? else { return Err("it was paid".into()) };
     ctx.step("notify", notify).idempotent().await?;
     tracing::info!("after the notice");

@@ -20,6 +20,7 @@ pub(crate) async fn main() -> ExitCode {
 
 type Seat = (Job, String);
 
+#[rekindle_sdk::step]
 async fn reserve((job, seat): Seat) -> Result {
     job.record(&format!("reserve-{seat}")).map(drop)
 }
@@ -28,6 +29,7 @@ async fn release((job, seat): Seat, (): ()) -> Result {
     job.record(&format!("release-{seat}")).map(drop)
 }
 
+#[rekindle_sdk::step]
 async fn book((job, seat): Seat) -> Result {
     let cancellation = rekindle_sdk::cancellation()?;
     job.record("waiting")?;
@@ -37,6 +39,7 @@ async fn book((job, seat): Seat) -> Result {
     job.record(&format!("book-{seat}")).map(drop)
 }
 
+#[rekindle_sdk::step]
 async fn pay((job, _): Seat) -> Result {
     job.record("waiting")?;
     job.clone().wait_for("open").await?;
@@ -57,6 +60,7 @@ async fn render(ctx: Context, job: Job) -> Result {
 }
 
 /// Its first call fails once another has begun, which then succeeds.
+#[rekindle_sdk::step]
 async fn fail_late(job: Job) -> Result {
     if job.first_time("called") {
         job.clone().wait_for("repeated").await?;
@@ -67,6 +71,7 @@ async fn fail_late(job: Job) -> Result {
     job.wait_for("failed").await
 }
 
+#[rekindle_sdk::step]
 async fn unlock(job: Job) -> Result {
     if ["under_way", "dropped_cleanup"].contains(&job.scenario.as_str()) && job.first_time("waiting") {
         job.record("waiting")?;
@@ -94,12 +99,12 @@ impl Role<'_> {
     }
 
     fn pay(self) -> Step<()> {
-        self.ctx.step_with("pay", pay, self.seat("b")).cancel_grace(HOUR)
+        self.ctx.run(PAY, self.seat("b")).cancel_grace(HOUR)
     }
 
     fn unlock(self) -> Step<()> {
         let retry = Retry::default().attempts(2).initial(Duration::from_millis(1));
-        self.ctx.step_with("unlock", unlock, self.job.clone()).idempotent().retry(retry)
+        self.ctx.run(UNLOCK, self.job.clone()).idempotent().retry(retry)
     }
 
     fn note(self, line: &str) -> Step<String> {
@@ -141,7 +146,7 @@ impl Role<'_> {
                 ctx.sleep(HOUR).await?;
             }
             "running_step" => {
-                let outcome = ctx.step_with("book", book, self.seat("b")).compensate_with(release).await;
+                let outcome = ctx.run(BOOK, self.seat("b")).compensate_with(release).await;
                 ctx.cleanup(self.unlock()).await.and(outcome)?;
             }
             "equal_call" => {
@@ -183,7 +188,7 @@ impl Role<'_> {
         let Role { ctx, job } = self;
         let call = || {
             let step = if job.scenario == "late_failure" {
-                ctx.step_with("pay", fail_late, job.clone())
+                ctx.run_as("pay", FAIL_LATE, job.clone())
             } else {
                 let context = ctx.clone();
                 ctx.step("render", job.with(move |job| render(context.clone(), job))).arguments(job)
@@ -308,6 +313,6 @@ async fn play(ctx: Context, job: Job) -> Result {
     if ctx.restored::<()>()?.is_some() {
         return Ok(role.note("last").await.map(drop)?);
     }
-    ctx.step_with("reserve", reserve, role.seat("a")).compensate_with(release).await?;
+    ctx.run(RESERVE, role.seat("a")).compensate_with(release).await?;
     role.stop().await
 }

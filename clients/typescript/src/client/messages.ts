@@ -1,7 +1,7 @@
 /** Converts between the SDK's types and those messages of `apps.proto` that several client calls share. */
 
 import { JSON_TYPE, checkSize } from "../codecs/envelope.js";
-import { decode, encode } from "../codecs/plain.js";
+import { WITHOUT_TYPES, decode, encode } from "../codecs/plain.js";
 import * as errors from "../errors.js";
 import type { Parser } from "../parser.js";
 import { AppStatus } from "./apps_pb.js";
@@ -129,7 +129,7 @@ function displayed(payload: Decoded<"Payload"> | undefined): unknown {
 
 /** Encodes the result that `rewind` supplies. */
 export function jsonText(value: unknown): string {
-  const { contentType, body } = encode(value);
+  const { contentType, body } = encode(value, WITHOUT_TYPES);
   if (contentType !== JSON_TYPE) throw new errors.InvalidRequest(`\`result\` must be JSON, but is ${contentType}`);
   return body.toString();
 }

@@ -65,9 +65,9 @@ export class Writer {
     return this.tag("float", [...FLOATS].find(([, special]) => Object.is(special, value))?.[0] ?? String(value));
   }
 
-  /** Returns the envelope, or plain JSON if the document has no placeholders. */
-  finish(contentType: string, document: unknown): Payload {
-    const json = Buffer.from(JSON.stringify(document));
+  /** Returns the envelope, or plain JSON if the document has no placeholders. `whitespace` follows the document. */
+  finish(contentType: string, document: unknown, whitespace = ""): Payload {
+    const json = Buffer.from(JSON.stringify(document) + whitespace);
     if (this.tags === 0) return { contentType: JSON_TYPE, body: json };
     const head = Buffer.alloc(aligned(4 + json.length));
     head.writeUInt32BE(json.length);
@@ -78,8 +78,7 @@ export class Writer {
 
 /** Parses an envelope. `kinds` builds the values other than buffers and numbers. */
 export function read(body: Buffer, parse: (text: string) => unknown, kinds: Kinds = {}): unknown {
-  const end = 4 + body.readUInt32BE(0);
-  const buffers = body.subarray(aligned(end));
+  const buffers = body.subarray(aligned(4 + body.readUInt32BE(0)));
   const slice = (offset: number, length: number): Buffer => {
     if (offset + length > buffers.length) throw new RangeError("a buffer is truncated");
     return buffers.subarray(offset, offset + length);
@@ -102,7 +101,12 @@ export function read(body: Buffer, parse: (text: string) => unknown, kinds: Kind
     if (builder === undefined) throw new TypeError(`unknown kind of value: ${kind}`);
     return builder(...(fields.map(build) as never[]));
   };
-  return build(parse(body.toString("utf8", 4, end)));
+  return build(parse(documentOf(body)));
+}
+
+/** The text of an envelope's document. */
+export function documentOf(body: Buffer): string {
+  return body.toString("utf8", 4, 4 + body.readUInt32BE(0));
 }
 
 /** Runs an encoder, and turns its failures into `PayloadError`. */

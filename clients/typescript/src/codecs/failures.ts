@@ -58,9 +58,18 @@ interface Recorded {
 /** The error of a step that the cluster performs. */
 const REFUSAL_TYPE = "application/vnd.rekindle.refusal+json";
 
-/** The decision to `retry`, and any delay that the step has asked for, are recorded too, because a substitute would not match the policy. */
-export function encode(thrown: unknown, retry: boolean, classes: ErrorClasses, delayMs?: number): Payload {
-  return exact.encode({ error: new Recorder(classes).root(thrown), retry, ...(delayMs !== undefined && { delayMs }) });
+/** What follows from an error. It is recorded too, because a substitute would not lead to the same. */
+export interface Decision {
+  /** The step is attempted again. */
+  retry: boolean;
+  /** The delay that the step has asked for. */
+  delayMs?: number;
+  /** What the attempt has shown of its effect, for a step that its role settles. */
+  finding?: "unknown" | "none";
+}
+
+export function encode(thrown: unknown, retry: boolean, classes: ErrorClasses, { delayMs, finding }: Omit<Decision, "retry"> = {}): Payload {
+  return exact.encode({ error: new Recorder(classes).root(thrown), retry, ...(delayMs !== undefined && { delayMs }), ...(finding && { finding }) });
 }
 
 export function decode(
@@ -76,10 +85,9 @@ export function decode(
   return { error: revive(error, { classes, onUnknown }), retry };
 }
 
-/** Whether the step is attempted again, and after which delay if it has asked for one. */
-export function decision(payload: Payload): { retry: boolean; delayMs?: number } {
+export function decision(payload: Payload): Decision {
   const record: unknown = payload.contentType === REFUSAL_TYPE ? JSON.parse(payload.body.toString()) : exact.decode(payload);
-  return record as { retry: boolean; delayMs?: number };
+  return record as Decision;
 }
 
 /** The name of the class for which `instanceof` fails on this recorded error, if there is one. */

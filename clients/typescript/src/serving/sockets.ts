@@ -131,7 +131,7 @@ class Line {
     this.#write({ type: "renew", number: this.#renewals, parts: this.#partCount });
     if (now - Math.max(Number(Atomics.load(heartbeat, 0)), this.#stallReportMs) < STALL_MS) return;
     // The agent would take the silence for a worker that does not read.
-    this.#write({ type: "log", level: "rekindle-stall", text: STALL_REPORT });
+    this.#write({ type: "blocked", text: STALL_REPORT });
     this.#stallReportMs = now;
   }
 

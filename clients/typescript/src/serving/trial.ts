@@ -1,4 +1,4 @@
-/** Replays sessions against this code for `rekindle worker --check`. `crates/local/src/replay.rs` is the other side. */
+/** Replays sessions against this code for `rekindle worker --check`. `frontends/local/src/replay.rs` is the other side. */
 
 import { readFileSync } from "node:fs";
 import type { Readable, Writable } from "node:stream";

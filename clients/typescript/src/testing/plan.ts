@@ -5,7 +5,7 @@ import { join } from "node:path";
 
 import { App } from "../app.js";
 import { type Payload, checkSize } from "../codecs/envelope.js";
-import { encode } from "../codecs/plain.js";
+import { WITHOUT_TYPES, encode } from "../codecs/plain.js";
 import { milliseconds } from "../durations.js";
 import { UsageError } from "../errors.js";
 import { checkSizes } from "../flow.js";
@@ -99,7 +99,7 @@ export class Plan {
   send(cluster: Cluster): void {
     for (const [app, manifest] of this.manifests) {
       const protocol = join(protocolDirectory(manifest, app.origin), "app.scr");
-      cluster.request("deploy", { protocol, is_service: this.services.includes(app) }, encode(manifest));
+      cluster.request("deploy", { protocol, is_service: this.services.includes(app) }, encode(manifest, WITHOUT_TYPES));
     }
     this.cast.sendPayloads(cluster);
     for (const [fields, payload] of this.#signals) cluster.request("signal", fields, payload);

@@ -4,7 +4,7 @@ import type { App } from "../app.js";
 import { NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
 import { lostClass } from "../codecs/failures.js";
 import * as plain from "../codecs/plain.js";
-import { summary, traceback } from "../describe.js";
+import { diagnosis, summary, traceback } from "../describe.js";
 import { writesCurrentFormat } from "../editions.js";
 import { AppError, ReplayDiffers, TerminalError } from "../errors.js";
 import type { Current } from "../hooks.js";
@@ -35,6 +35,7 @@ import { Uuids } from "./replay/uuids.js";
 import { Waits } from "./replay/waits.js";
 import { Activity, type Running } from "./steps/activity.js";
 import { Compensations } from "./steps/compensations.js";
+import { Doubts } from "./steps/doubts.js";
 import type { Environment } from "./steps/environment.js";
 import { Forecast } from "./steps/forecast.js";
 import { settlingStep } from "./steps/ledger.js";
@@ -75,6 +76,7 @@ export class Instance implements Caller {
   readonly cleanups: Cleanups;
   readonly activity: Activity;
   readonly losses = new Losses(this);
+  readonly doubts = new Doubts(this);
   readonly compensations: Compensations;
   readonly checkpoints: Checkpoints;
   context: RoleContext | undefined;
@@ -189,7 +191,8 @@ export class Instance implements Caller {
   }
 
   step(plan: StepPlan): Promise<unknown> {
-    const leftover = this.#abandonment.claim(plan) ?? this.losses.races.claim(plan)?.step;
+    const leftover = plan.settles === undefined ? (this.#abandonment.claim(plan) ?? this.losses.races.claim(plan)?.step) : undefined;
+    leftover?.noteRetry();
     if (leftover !== undefined) return leftover.answer.promise;
     const step = new Step(this, this.#steps, plan);
     this.losses.noteCall(step, plan);
@@ -294,13 +297,16 @@ export class Instance implements Caller {
   async #live(role: Promise<Payload>): Promise<void> {
     const { result, error } = await this.#play(role);
     if (!this.#isCancelled) {
+      const compensations = !this.compensations.isEmpty || !this.doubts.isEmpty;
       this.activity.reportStragglers();
-      this.link.write({ type: "done", compensations: !this.compensations.isEmpty, error }, result);
-      if (!this.compensations.isEmpty) await this.#until(() => this.#isCancelled);
+      this.link.write({ type: "done", compensations, error }, result);
+      if (compensations) await this.#until(() => this.#isCancelled);
     }
     if (this.#isCancelled) {
+      for (const plan of this.doubts.plans()) await this.step(plan).catch(() => undefined);
       this.compensations.checkVariables(this.memos);
       for (const plan of this.compensations.plans()) await this.step(plan);
+      this.doubts.checkUnreachable();
       this.activity.reportStragglers();
       this.link.write({ type: "done", compensations: false });
     }
@@ -393,6 +399,7 @@ export class Instance implements Caller {
     if (checkpoint !== undefined) this.checkpoints.restore(checkpoint);
     // Emptying the list releases the buffers that its frames were read into.
     this.compensations.adopt(adopted.splice(0));
+    if (!hasRun) this.edition.begin();
     this.checkpoints.followEdition();
     if (!hasRun && this.app.limits.size > 0) this.memos.putLasting(GUARDS_LIMITS, "");
     const settle = this.start.ledger.settle;
@@ -413,7 +420,11 @@ export class Instance implements Caller {
     const run = (): Promise<unknown> => this.#observe(() => role.run(context, value));
     const result = await (this.spans ? this.spans.run(run) : run());
     if (name !== this.app.resultRole && !this.environment.returnsEveryResult) return NO_VALUE;
-    return terminal(`the result of role \`${name}\` cannot be saved`, () => checkSize(plain.encode(result), "it"));
+    // The copies of a role compare their results, as do the runs of a test, and a restored role may share other objects. A child's id has a colon.
+    const isCompared = this.start.replica !== undefined || (this.environment.mock !== undefined && !this.start.session.includes(":"));
+    const { keepsTypes } = this.edition.lifelong;
+    const options = { keepsTypes, keepsReferences: keepsTypes && !isCompared };
+    return terminal(`the result of role \`${name}\` cannot be saved`, () => checkSize(plain.encode(result, options), "it"));
   }
 
   /** Hands over a stop that has waited for the role's function. */
@@ -438,7 +449,7 @@ export class Instance implements Caller {
     if (this.#phase !== "live") return;
     const type = lostClass(error);
     const hint = type === undefined ? "" : ` (to catch it by class, list ${type} in the app's \`errors\`)`;
-    const failure: FromWorker = { type: "failed", error: summary(error) + hint, traceback: traceback(error) };
+    const failure: FromWorker = { type: "failed", error: diagnosis(error) + hint, traceback: traceback(error) };
     if (error instanceof ReplayDiffers) failure.diverged = true;
     this.link.write(failure);
     this.#leave(failure);

@@ -52,9 +52,16 @@ export function rejectInStep(call: string): void {
  * Encodes a value whose bytes a replay compares. Release 0.8.0 put a `bigint` in an envelope. A role whose record has such a value, and
  * so lacks the memo, keeps doing that.
  */
-export function encodeRecorded({ memos, backlog, progress }: Caller, value: unknown): Payload {
-  return plain.encode(value, () => {
+export function encodeRecorded(instance: Caller, value: unknown, options = typesOf(instance)): Payload {
+  const { memos, backlog, progress } = instance;
+  const hasReleasedIntegers = (): boolean => {
     memos.putLasting(INTEGERS, backlog.isOutstanding(progress.position.checkpointCalls) ? "envelope" : "json");
     return memos.get(INTEGERS) === "envelope";
-  });
+  };
+  return plain.encode(value, { ...options, hasReleasedIntegers });
+}
+
+/** For each value that the role sends. */
+export function typesOf({ edition }: Caller): plain.EncodeOptions {
+  return { keepsTypes: edition.lifelong.keepsTypes };
 }

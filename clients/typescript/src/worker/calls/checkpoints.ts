@@ -10,6 +10,7 @@ import type { Dispatching, Position } from "../replay/progress.js";
 import type { Waits } from "../replay/waits.js";
 import type { StepOwner } from "../steps/attempt.js";
 import { type Compensation, UNDO, splitUndo } from "../steps/compensations.js";
+import type { SavedDoubts } from "../steps/doubts.js";
 
 /** A nondeterministic role saves a larger state only when the agent asks, or for an effect. */
 const SMALL_CHECKPOINT_BYTES = 64 << 10;
@@ -27,6 +28,7 @@ interface Checkpoint {
   nowMs?: number;
   patches?: SavedPatches;
   setup?: SavedSetup;
+  doubts?: SavedDoubts;
 }
 
 /** Decides when a role saves a checkpoint, and what that holds. */
@@ -81,6 +83,7 @@ export class Checkpoints {
     this.instance.compensations.restore(saved.compensations);
     this.instance.patches.restore(saved.patches);
     this.instance.setup.restore(saved.setup);
+    this.instance.doubts.restore(saved.doubts);
     this.#restored = saved.state;
     if (saved.setup !== undefined) this.#restoredDigest = digestOf(saved.state);
     if (this.#holdsChoices) this.#restoredBody = exact.encode(saved.state).body;
@@ -128,6 +131,7 @@ export class Checkpoints {
     if (waits.inbox.hasRequests) await waits.inbox.settle();
     setup.passCheckpoint(() => digestOf(state) === this.#restoredDigest);
     patches.passCheckpoint(progress.calls);
+    if (!this.instance.gate.cancellation) this.instance.doubts.passCheckpoint();
     const maySave = this.#count(state, dispatching !== undefined);
     this.followEdition();
     if (maySave === undefined) return;
@@ -196,21 +200,21 @@ export class Checkpoints {
     const saved: Checkpoint = { state, position: progress.save(dispatching), compensations, nowMs: progress.nowMs };
     saved.patches = patches.save();
     if (!setup.isEmpty) saved.setup = setup.save();
-    const encoded = checkSize(exact.encode(saved), "the checkpoint");
+    if (!this.instance.doubts.isEmpty) saved.doubts = this.instance.doubts.save();
+    const encoded = checkSize(exact.encodeShared(saved), "the checkpoint");
     const mark = compensations.length > 0 && start.undo !== undefined ? UNDO : "";
     const marked = ({ contentType, body }: Payload): Payload => ({ contentType: contentType + mark, body });
-    const { draws } = progress;
-    const { exclusions } = draws;
+    const { exclusions } = progress;
     // A role that resumes here must know which of the lines that it passes before its next call are in the loop.
     const corrected = (): Payload => {
-      if (draws.exclusions === exclusions && isDeepStrictEqual(saved.setup, setup.save())) return marked(encoded);
+      if (progress.exclusions === exclusions && isDeepStrictEqual(saved.setup, setup.save())) return marked(encoded);
       const copy = exact.decode(encoded) as Checkpoint;
-      return marked(exact.encode({ ...copy, setup: setup.save(), position: { ...copy.position, prologue: draws.prologue } }));
+      return marked(exact.encodeShared({ ...copy, setup: setup.save(), position: { ...copy.position, ...progress.prologues } }));
     };
     this.#lastBytes = encoded.body.length;
     return () => {
       setup.awaitNext();
-      if (stopped || (!draws.hasPrologue && setup.isEmpty)) link.write({ type: "checkpoint", stopped }, corrected());
+      if (stopped || (!progress.hasPrologue && setup.isEmpty)) link.write({ type: "checkpoint", stopped }, corrected());
       else link.writeCheckpointLater(corrected);
       this.#isDue = this.#stops && !stopped;
       this.#omission = undefined;

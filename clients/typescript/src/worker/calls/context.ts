@@ -31,7 +31,7 @@ import { StepSigner, adjacentDigests, checkVaries } from "../steps/signing.js";
 import { Answer } from "../transport/answer.js";
 import type { FromWorker } from "../transport/frames.js";
 import { declaredName, memberIndex } from "../transport/names.js";
-import { type Caller, encodeRecorded, perform, rejectInStep } from "./caller.js";
+import { type Caller, encodeRecorded, perform, rejectInStep, typesOf } from "./caller.js";
 import { callChild, nameOf, startChild } from "./children.js";
 import { describeAnswers, newAddress, urlOf } from "./deliveries.js";
 import { type Feeder, dispatch } from "./pools.js";
@@ -71,11 +71,6 @@ export class RoleContext extends RoleSignals implements Context {
     return this.#instance.start.ledger.priority;
   }
 
-  /** Apps that are older than this property may keep a field of their own under its name. */
-  set priority(value: number) {
-    Object.defineProperty(this, "priority", { value, writable: true, enumerable: true, configurable: true });
-  }
-
   get labels(): Labels {
     return startLabels(this.#instance.start, "ctx.labels");
   }
@@ -83,11 +78,6 @@ export class RoleContext extends RoleSignals implements Context {
   get scheduledAt(): Date | undefined {
     const time = this.#instance.start.ledger.scheduled_at;
     return time === undefined ? undefined : new Date(time);
-  }
-
-  /** As for `priority`. */
-  set scheduledAt(value: Date | undefined) {
-    Object.defineProperty(this, "scheduledAt", { value, writable: true, enumerable: true, configurable: true });
   }
 
   get loaded(): unknown {
@@ -167,7 +157,7 @@ export class RoleContext extends RoleSignals implements Context {
       if (typeof to !== "string" || typeof label !== "string") {
         throw new UsageError('`ctx.link` needs a role and a label: write `ctx.link("role", "label", payload)`');
       }
-      const encoded = checkSize(encodeRecorded(instance, payload), "the message");
+      const encoded = checkSize(encodeRecorded(instance, payload, plain.WITHOUT_TYPES), "the message");
       const link = { to, label, form: describeAnswers(schemas) };
       instance.setup.noteCall(`the send of \`${label}\``);
       instance.checkpoints.precede(false);
@@ -239,7 +229,7 @@ export class RoleContext extends RoleSignals implements Context {
   }
 
   async sendSignal(session: string, name: string, payload?: unknown, { role }: { role?: string } = {}): Promise<void> {
-    const post = { session, name, role, payload: checkSize(plain.encode(payload), "a signal", STREAM_BYTES) };
+    const post = { session, name, role, payload: checkSize(plain.encode(payload, typesOf(this.#instance)), "a signal", STREAM_BYTES) };
     await this.#post("sendSignal", `signal ${name}${role ? ` to ${role}` : ""}`, post, [session, payload]);
   }
 
@@ -286,12 +276,18 @@ export class RoleContext extends RoleSignals implements Context {
       const signature = this.#signer.sign(String(key), fn, options, captures);
       const shown = args === undefined && (instance.start.exposed || signature) ? boundCall(fn)?.values : args;
       instance.checkpoints.precede(!readonly);
+      const ledger = describeCall(instance, fn, options, instance.waits.inbox.tokens);
+      const capturesOf = (other: object): Captures => new Captures(name, other, role, instance.signatures.resources);
+      // The copies of a voting role must send the same frames, although only one of them runs the step.
+      const maySettle = instance.edition.lifelong.settlesClosures && instance.start.replica === undefined;
+      const isOnlyInRole = compensate !== undefined && (idempotent === true || unknown !== undefined) && ledger.intent === undefined;
       const result = instance.step({
         key: instance.progress.key(`step/${key}`),
         name,
         run: fn,
         captures,
-        undoCaptures: compensate && !boundCall(fn) ? new Captures(name, compensate, role, instance.signatures.resources) : undefined,
+        undoCaptures: compensate && !boundCall(fn) ? capturesOf(compensate) : undefined,
+        capturesOf: maySettle && isOnlyInRole ? capturesOf : undefined,
         effect: {
           kind: "step",
           step: String(key),
@@ -308,7 +304,7 @@ export class RoleContext extends RoleSignals implements Context {
         recorded,
         digest: args === undefined ? undefined : argumentsDigest(args),
         signature,
-        ledger: { ...describeCall(instance, fn, options, instance.waits.inbox.tokens), adjacent: readonly || args !== undefined || boundCall(fn) ? undefined : adjacentDigests(captures) },
+        ledger: { ...ledger, adjacent: readonly || args !== undefined || boundCall(fn) ? undefined : adjacentDigests(captures) },
         arguments: shown !== undefined && instance.app.recordsArguments ? preview([shown].flat()) : undefined,
         limit: limited,
         origin: new Error(),
@@ -352,7 +348,7 @@ export class RoleContext extends RoleSignals implements Context {
 
   random(): number {
     rejectInStep("random");
-    return this.#instance.progress.random();
+    return this.#instance.progress.random(this.#instance.edition.lifelong.countsRandomsApart);
   }
 
   uuid(): string {
@@ -380,7 +376,7 @@ export class RoleContext extends RoleSignals implements Context {
   }
 
   async stream(value: unknown): Promise<void> {
-    const encoded = checkSize(plain.encode(value), "the streamed value", STREAM_BYTES);
+    const encoded = checkSize(plain.encode(value, typesOf(this.#instance)), "the streamed value", STREAM_BYTES);
     const attempt = scope.getStore()?.attempt;
     if (attempt === undefined) {
       await perform(this.#instance, "stream", (instance) => {

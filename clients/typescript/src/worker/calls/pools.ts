@@ -43,6 +43,7 @@ export async function dispatch(
   }
   const position = resumed?.size === size ? resumed : atHead(pool, family, size, resumed);
   position.draws = progress.draws.last;
+  position.randoms = progress.randoms.last;
   position.label = pool.item;
   // A restored role would repeat the calls of the source or of another task, so those end the checkpoints.
   let ownCalls = progress.calls;

@@ -2,14 +2,14 @@
 
 import type { Payload } from "../../codecs/envelope.js";
 import { standIns } from "../../codecs/fingerprint.js";
-import { encode } from "../../codecs/plain.js";
+import { WITHOUT_TYPES, encode } from "../../codecs/plain.js";
 import type { WaitOptions } from "../../context.js";
 import { summary } from "../../describe.js";
 import { milliseconds } from "../../durations.js";
 import { CancelledError, PayloadTooLarge, ReplayDiffers, UsageError } from "../../errors.js";
 import { checkLabel } from "../../labels.js";
 import type { Callback, CallbackOptions, CallbackRequest, Request, SignalOptions, Signals, Timed } from "../../signals.js";
-import { type Caller, encodeRecorded, perform, rejectInStep } from "./caller.js";
+import { type Caller, encodeRecorded, perform, rejectInStep, typesOf } from "./caller.js";
 import { describeForm, newAddress, unpack, urlOf } from "./deliveries.js";
 
 const VALUE_BYTES = 512 << 10;
@@ -42,7 +42,7 @@ export class RoleSignals implements Signals {
     let isAnswered = false;
     const answer = (signal: number, value: unknown, error?: string): Promise<void> =>
       perform(this.#instance, "request", async (instance) => {
-        const payload = small(encode(value), "the reply");
+        const payload = small(encode(value, typesOf(instance)), "the reply");
         if (isAnswered) throw new UsageError(`the request \`${name}\` is already answered`);
         isAnswered = true;
         instance.link.write({ type: "reply", signal, error: error?.slice(0, REASON_CHARACTERS) }, payload);
@@ -124,7 +124,7 @@ export class RoleSignals implements Signals {
 
   publish(value: unknown): Promise<void> {
     return perform(this.#instance, "publish", (instance) =>
-      instance.outbox.emit({ type: "publish", resumed: instance.progress.hasResumed || undefined }, small(encode(value), "the published value")),
+      instance.outbox.emit({ type: "publish", resumed: instance.progress.hasResumed || undefined }, small(encode(value, typesOf(instance)), "the published value")),
     );
   }
 
@@ -143,7 +143,7 @@ export class RoleSignals implements Signals {
       }
       const { timeout, signal, parse, state, schema, web, verify } = options;
       if (schema !== undefined) this.#expect(name, describeForm(schema));
-      const about = "about" in options ? small(encodeRecorded(instance, options.about), "`about`") : undefined;
+      const about = "about" in options ? small(encodeRecorded(instance, options.about, WITHOUT_TYPES), "`about`") : undefined;
       const signature = about && instance.signatures.ofData({ about: options.about });
       const what = call === "callback" ? "the callback" : `the signal \`${name}\``;
       if (state !== undefined) await instance.checkpoints.passUnthrottled(state);

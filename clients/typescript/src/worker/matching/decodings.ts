@@ -99,7 +99,7 @@ export class Decodings {
       return this.answer(`message/${label}`, `the message \`${label}\``, payload, parser);
     }
     const value = plain.decode(payload, parser);
-    if (parser !== undefined && this.backlog.isMatching) this.#noteDefaults(plain.decode(payload), value, 0);
+    if (parser !== undefined && this.backlog.isMatching) this.#noteDefaults(plain.decodeUntyped(payload), value, 0);
     return value;
   }
 
@@ -118,7 +118,7 @@ export class Decodings {
       const problem = `${what} loses its recorded field \`${lost}\`, while \`${fresh}\` takes a default`;
       this.memos.dispute(`${key}/${lost}`, `${problem}; if the field was renamed, let the parser read the old name too`);
     }
-    const raw = plain.decode(payload);
+    const raw = plain.decodeUntyped(payload);
     if (first === undefined) this.#checkRename(datum, raw, value);
     this.#noteDefaults(raw, value, 0);
     return value;
@@ -190,7 +190,7 @@ function summarise(value: unknown): string {
 /** The recorded fields that the first decoding used and this one does not, each with a field that has a new default. */
 function renames<T>(datum: Datum<T>, value: T, summary: string): [lost: string, fresh: string][] {
   const first: Fields = new Map(summary.split(",").map((entry) => entry.split("=") as [string, string]));
-  const raw = fieldsOf(plain.decode(datum.payload));
+  const raw = fieldsOf(plain.decodeUntyped(datum.payload));
   const now = [...fieldsOf(value)];
   const current: Fields = new Map(now.map(([path, digest]) => [idOf(path), digest]));
   const fresh = now.filter(([path, digest]) => first.get(idOf(path)) !== digest && raw.get(path) !== digest);
@@ -208,7 +208,7 @@ function renames<T>(datum: Datum<T>, value: T, summary: string): [lost: string, 
 /** Whether the parser returns the same without a field. Defaults that vary, such as the time, are left out. */
 function isIgnored<T>({ payload, parser }: Datum<T>, path: string, value: T): boolean {
   try {
-    const raw = plain.decode(payload);
+    const raw = plain.decodeUntyped(payload);
     remove(raw, path.split("."));
     const without = fieldsOf(plain.decode(plain.encode(raw), parser));
     const again = fieldsOf(plain.decode(payload, parser));

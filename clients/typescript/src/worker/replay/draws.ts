@@ -35,14 +35,17 @@ export class Draws {
   last = 0;
   /** Counts the changes of the prologue after the first round. */
   exclusions = 0;
-  readonly landmarks = new Landmarks();
-  readonly prelude = new Prelude(this.landmarks, () => (this.exclusions += 1));
+  readonly prelude: Prelude;
   #readings = 0;
   #prologue: Prologue = { draws: 0, sites: new Map() };
   #isFirstRound = true;
   #examined = 0;
   /** Set from a restore until the role has caught up with the checkpoint. */
   #repeating: { last: number; limit: number; used: Map<string, number> } | undefined;
+
+  constructor(readonly landmarks = new Landmarks()) {
+    this.prelude = new Prelude(landmarks, () => (this.exclusions += 1));
+  }
 
   /** Undefined before the role's own first checkpoint. */
   get prologue(): Prologue | undefined {

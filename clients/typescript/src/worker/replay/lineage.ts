@@ -26,6 +26,11 @@ export class Lineage {
     return this.#current !== undefined;
   }
 
+  /** Whether the role's last answer is one of an original. */
+  get isAnswerBorrowed(): boolean {
+    return this.#originals.some(({ answers }) => answers >= 0);
+  }
+
   get #current(): Borrowed | undefined {
     return this.#originals.find(({ answers, sends }) => answers > 0 || (answers === 0 && sends > 0));
   }

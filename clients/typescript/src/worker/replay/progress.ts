@@ -36,6 +36,8 @@ export interface Dispatching {
   size: number;
   /** The draws on entry to `dispatch`. */
   draws?: number;
+  /** Likewise for `Position.randoms`. */
+  randoms?: number;
   /** The digest of the items that were sent. */
   digest?: string;
   /** The item label of the pool. */
@@ -68,6 +70,9 @@ export interface Position {
   /** The role did not call the agent before its first `ctx.checkpoint`. */
   loopComesFirst: boolean;
   draws: number;
+  /** The draws of `ctx.random`, if they are counted apart. */
+  randoms?: number;
+  randomPrologue?: Prologue;
   /** The highest number of a UUID. */
   lastUuid?: number;
   /** The branches that the runtime has taken for the role. The rounds that they ended are hidden from it. */
@@ -90,10 +95,13 @@ export class Progress {
   /** The calls of `ctx.checkpoint`. */
   passes = 0;
   readonly draws = new Draws();
+  /** Those of `ctx.random`, except in a role that counts them among `draws`. */
+  readonly randoms = new Draws(this.draws.landmarks);
   sources: SourceState = {};
   readonly #occurrences = new Map<string, number>();
   /** The draws at the role's own last `ctx.checkpoint`. */
   #loopDraws = 0;
+  #loopRandoms = 0;
   /** Set from a restore until the role has caught up with the checkpoint. */
   #isCatchingUp = false;
   /** The role is restored, and has passed its checkpoint or made a call since. */
@@ -117,6 +125,21 @@ export class Progress {
     return !this.backlog.isReplayed || !this.backlog.isOutstanding(this.position.checkpointCalls);
   }
 
+  /** Whether a restored role may repeat some values. */
+  get hasPrologue(): boolean {
+    return this.draws.hasPrologue || this.randoms.hasPrologue;
+  }
+
+  /** Counts the changes of `prologues` after the first round. */
+  get exclusions(): number {
+    return this.draws.exclusions + this.randoms.exclusions;
+  }
+
+  get prologues(): Pick<Position, "prologue" | "randomPrologue"> {
+    const { prologue } = this.randoms;
+    return { prologue: this.draws.prologue, ...(prologue?.draws && { randomPrologue: { draws: prologue.draws, sites: prologue.sites } }) };
+  }
+
   advanceClock(nowMs: number): void {
     this.#nowMs = Math.max(this.#nowMs, nowMs);
   }
@@ -131,6 +154,9 @@ export class Progress {
     this.#loopDraws = draws;
     this.uuids.last = saved.lastUuid ?? saved.dispatching?.draws ?? draws;
     this.#isCatchingUp = true;
+    this.#loopRandoms = saved.randoms ?? 0;
+    // The other prologue has the landmarks of both.
+    this.randoms.restore(this.#loopRandoms, saved.randomPrologue ?? (prologue && { draws: 0, sites: new Map() }), loopComesFirst);
     this.draws.restore(draws, prologue, loopComesFirst);
   }
 
@@ -154,7 +180,7 @@ export class Progress {
 
   /** Returns what a checkpoint keeps. */
   save(dispatching: Dispatching | undefined): Position {
-    const draws = { draws: this.#loopDraws, lastUuid: this.uuids.last, prologue: this.draws.prologue };
+    const draws = { draws: this.#loopDraws, lastUuid: this.uuids.last, ...this.prologues, ...(this.#loopRandoms > 0 && { randoms: this.#loopRandoms }) };
     const sources = Object.keys(this.sources).length > 0 ? { sources: this.sources } : {};
     return { ...this.position, passes: this.passes, ...draws, dispatching, ...sources };
   }
@@ -165,6 +191,7 @@ export class Progress {
     this.position.dispatching = undefined;
     if (dispatching === undefined) return undefined;
     this.draws.last = dispatching.draws ?? this.#loopDraws;
+    this.randoms.last = dispatching.randoms ?? this.#loopRandoms;
     this.#restoreSources();
     this.#catchUp();
     return dispatching;
@@ -173,7 +200,9 @@ export class Progress {
   /** Notes the count of the runtime's branches. The steps of a hidden round stay done, and may have used UUIDs. */
   noteTaken(taken: number): void {
     this.position.taken = taken;
-    if (this.start.stable_keys !== true || this.draws.last >= taken * 2 ** 32) return;
+    if (this.start.stable_keys !== true) return;
+    this.randoms.last = Math.max(this.randoms.last, taken * 2 ** 32);
+    if (this.draws.last >= taken * 2 ** 32) return;
     this.draws.last = taken * 2 ** 32;
     delete this.sources.batches;
   }
@@ -204,11 +233,13 @@ export class Progress {
     }
     if (isInDispatch) return true;
     this.#loopDraws = this.draws.last;
-    return this.draws.endRound();
+    this.#loopRandoms = this.randoms.last;
+    return [this.draws.endRound(), this.randoms.endRound()].every(Boolean);
   }
 
-  random(): number {
-    return this.deriveFraction(this.#draw("random"));
+  /** @param isCountedApart Otherwise it shifts the later UUIDs. */
+  random(isCountedApart: boolean): number {
+    return this.deriveFraction(isCountedApart ? `random/${this.randoms.next("random")}` : `draw/${this.draws.next("random")}`);
   }
 
   /** Reports a batch of draws from the standard library, and returns the suffix that renews them. */
@@ -223,7 +254,8 @@ export class Progress {
   }
 
   uuid(): string {
-    return this.deriveUuid(this.#draw("uuid"));
+    const number = this.draws.next("uuid");
+    return this.deriveUuid(`draw/${number}${this.uuids.draw(this.draws.reportedNumber(number, this.sources.batches ?? 0), this.calls)}`);
   }
 
   /** Returns a step's idempotency key. `@ROLE@JOINED@KEY` is the key of another member of the role's pool. */
@@ -251,13 +283,8 @@ export class Progress {
   #catchUp(): undefined {
     this.hasResumed ||= this.#isCatchingUp;
     this.#isCatchingUp = false;
+    this.randoms.catchUp();
     return void this.draws.catchUp();
-  }
-
-  #draw(kind: string): string {
-    const number = this.draws.next(kind);
-    if (kind !== "uuid") return `draw/${number}`;
-    return `draw/${number}${this.uuids.draw(this.draws.reportedNumber(number, this.sources.batches ?? 0), this.calls)}`;
   }
 
   #digest(purpose: string, { seed, role }: Owner = this.start): Buffer {

@@ -27,9 +27,9 @@ export function recordArguments(step: string, values: readonly unknown[], undo: 
   };
   let encoded: Payload;
   try {
-    encoded = exact.encode([...values]);
+    encoded = exact.encodeShared([...values]);
   } catch {
-    encoded = exact.encode(values.map(keep));
+    encoded = exact.encodeShared(values.map(keep));
   }
   return Buffer.concat([Buffer.from(`${encoded.contentType}\n`), encoded.body]);
 }

@@ -9,7 +9,7 @@ import * as exact from "../../codecs/exact.js";
 import * as failures from "../../codecs/failures.js";
 import * as plain from "../../codecs/plain.js";
 import type { Attempt, StepFunction } from "../../context.js";
-import { summary, traceback } from "../../describe.js";
+import { diagnosis, summary, traceback } from "../../describe.js";
 import { after } from "../../durations.js";
 import { CancelledError, NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLarge } from "../../errors.js";
 import { StepTimeout, TerminalError } from "../../errors.js";
@@ -25,11 +25,13 @@ import { decodeArguments, withArguments } from "./arguments.js";
 import type { Change } from "./captures.js";
 import { CHANGED, type Compensations } from "./compensations.js";
 import { attempts } from "./declarations.js";
+import type { Doubts } from "./doubts.js";
 import type { Effect, Environment } from "./environment.js";
 import { hasUnansweredRequest } from "./exchanges.js";
+import { Hedge, mayHedge } from "./hedge.js";
 import { reportLate } from "./late.js";
 import type { Losses } from "./losses.js";
-import { causeOf, releasedOutcome } from "./misses.js";
+import { causeOf, findingOf, releasedOutcome } from "./misses.js";
 import { Observation } from "./observation.js";
 import { checkNestedLimit } from "./nested-limits.js";
 import type { StepPlan } from "./plan.js";
@@ -50,6 +52,7 @@ export interface StepOwner extends Recorder, Ambient {
   readonly app: App;
   readonly activity: Activity;
   readonly losses: Losses;
+  readonly doubts: Doubts;
   readonly compensations: Compensations;
   readonly spans: RoleSpans | undefined;
 }
@@ -82,6 +85,7 @@ export class RunningAttempt implements Running {
   /** Is set once the outcome is reported. */
   change: Change | undefined;
   #pulse: Pulse | undefined;
+  #hedge: Hedge | undefined;
   #clearSilence: (() => void) | undefined;
 
   constructor(
@@ -160,6 +164,7 @@ export class RunningAttempt implements Running {
       .catch((error: unknown) => instance.interrupt(error))
       .finally(() => {
         this.#observation?.ending.resolve();
+        if (this.#hedge?.hasLoser) this.controller.abort(new CancelledError("another run of the step has succeeded"));
         noteEnd();
         this.#free();
         this.#release?.();
@@ -208,6 +213,16 @@ export class RunningAttempt implements Running {
     this.#clearGrace?.();
   }
 
+  /** An equal call waits for this attempt, whose first caller has given up. */
+  noteRetry(): void {
+    const { app, activity } = this.instance;
+    this.#hedge?.schedule(app.cancelGraceMs, () => {
+      if (!activity.has(this) || this.isUnwanted || this.controller.signal.aborted) return false;
+      this.#warn("still runs after a retry has waited for it, so it runs again under the same idempotency key");
+      return true;
+    });
+  }
+
   /** The role will never get the outcome. One that was reported may have crossed `abort`, so it counts as late too. */
   abandon(): void {
     this.#isAbandoned = true;
@@ -251,7 +266,8 @@ export class RunningAttempt implements Running {
       const hasRoleRun = instance.gate.turns !== turns;
       return (hasRoleRun && !isRunning ? changedAlone?.() : undefined) ?? changed?.(hasRoleRun, isRunning);
     };
-    return await this.#call(plan.run, plan.effect);
+    const run = (): unknown => this.#call(plan.run, plan.effect);
+    return await (mayHedge(plan) ? (this.#hedge = new Hedge(run)).result : run());
   }
 
   /** Returns a function that finds a change since the role's latest turn, which cannot be the role's own. */
@@ -385,6 +401,7 @@ export class RunningAttempt implements Running {
     const limit = this.#isAbandoned ? "round" : "timeout";
     this.#warn(`still ran after its ${limit}, and has succeeded${plan.compensate ? "" : "; its effect stays"}`);
     if (plan.compensate === undefined) return;
+    if (plan.capturesOf) instance.doubts.noteLateSuccess(plan.key, this.number);
     const release = this.#release;
     this.#release = undefined;
     const undoing = this.#reportLate(instance.start.ledger.reference, value);
@@ -443,7 +460,7 @@ export class RunningAttempt implements Running {
   }
 
   #encode(value: unknown): Payload {
-    return checkSize(withArguments(exact.encode(value), this.plan.recorded), "it");
+    return checkSize(withArguments(exact.encodeShared(value), this.plan.recorded), "it");
   }
 
   #returned(value: unknown): void {
@@ -454,7 +471,8 @@ export class RunningAttempt implements Running {
     } catch (error) {
       const type = error instanceof PayloadTooLarge ? PayloadTooLarge : PayloadError;
       const problem = `the result of step \`${this.plan.name}\` cannot be saved: ${(error as Error).message}`;
-      this.#fail(this.#miss("unstorable"), new type(problem));
+      const retry = this.plan.settles !== undefined && this.plan.retry?.allows(error, this.number) === true;
+      this.#fail(this.#miss("unstorable", retry), new type(problem));
     }
   }
 
@@ -463,7 +481,9 @@ export class RunningAttempt implements Running {
     const cause = this.#timeout ? "timed_out" : causeOf(thrown, hasUnansweredRequest(this));
     if (plan.settles !== undefined) {
       this.#foundNothing = this.#isLookingUp && thrown instanceof NotExecuted;
-      return this.#fail(this.#miss(cause), thrown);
+      // Another attempt could overtake one that has timed out.
+      const retry = cause !== "timed_out" && !this.#foundNothing && plan.retry?.allows(thrown, this.number) === true;
+      return this.#fail(this.#miss(cause, retry), thrown);
     }
     if (plan.compensates !== undefined && thrown instanceof RetryAfter) {
       return this.#fail({ ...this.#miss(cause), delay_ms: thrown.retryAfterMs }, thrown);
@@ -492,7 +512,8 @@ export class RunningAttempt implements Running {
       this.#observation?.ending.reject(error);
       if (IS_DEV) process.stderr.write(`step \`${this.plan.name}\` threw ${traceback(error)}\n`);
     }
-    this.#complete(miss, failures.encode(error, miss.retry, this.instance.app.errors, delayMs), summary(error));
+    const finding = this.plan.capturesOf && findingOf(miss, this.followsCrash);
+    this.#complete(miss, failures.encode(error, miss.retry, this.instance.app.errors, { delayMs, finding }), diagnosis(error));
   }
 
   #complete(failure: Miss | undefined, { contentType, body }: Payload, error: string | undefined, value?: unknown): void {

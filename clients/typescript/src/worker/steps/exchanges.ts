@@ -1,11 +1,12 @@
 /**
  * Follows the HTTP requests of step attempts. One that was sent and has no response may have taken effect, whichever error the step's
- * code has made of that, as with `request.destroy(new Error("too slow"))`.
+ * code has made of that, as with `request.destroy(new Error("too slow"))`. Status 504 is no response of the provider either.
  */
 
 import { subscribe } from "node:diagnostics_channel";
 import type { ClientRequest } from "node:http";
 
+import { GATEWAY_TIMEOUT } from "./replies.js";
 import { scope } from "./scope.js";
 
 /** These have no effect. */
@@ -18,8 +19,11 @@ export function hasUnansweredRequest(attempt: object): boolean {
   return Boolean(unanswered.get(attempt)?.size);
 }
 
-function on(channel: string, listener: (request: ClientRequest) => unknown): void {
-  subscribe(channel, (message) => listener((message as { request: ClientRequest }).request));
+function on(channel: string, listener: (request: ClientRequest, response?: { statusCode?: number }) => unknown): void {
+  subscribe(channel, (message) => {
+    const { request, response } = message as { request: ClientRequest; response?: object };
+    listener(request, response);
+  });
 }
 
 function noteOwner(request: ClientRequest): void {
@@ -31,7 +35,8 @@ function noteOwner(request: ClientRequest): void {
 
 const noteSent = (request: object): unknown => unanswered.get(request)?.add(request);
 
-function noteResponse(request: object): void {
+function noteResponse(request: object, response?: { statusCode?: number }): void {
+  if (response?.statusCode === GATEWAY_TIMEOUT) return void noteSent(request);
   unanswered.get(request)?.delete(request);
   unanswered.delete(request);
 }

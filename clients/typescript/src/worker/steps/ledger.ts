@@ -76,7 +76,7 @@ export function settlingStep({ key, name, attempt, intent }: Settle, rules: Rule
 
 function encodeIntent(step: string, values: unknown, limitBytes: number): string | undefined {
   try {
-    const { contentType, body } = exact.encode(values);
+    const { contentType, body } = exact.encodeShared(values);
     if (body.length > limitBytes) return undefined;
     const intent: Intent = { step, contentType };
     const text = `${JSON.stringify(intent)}\n${body.toString(textEncoding(contentType))}`;

@@ -14,6 +14,8 @@ export interface StepPlan {
   readonly captures?: Captures;
   /** Those of `compensate`, if the step is a closure. */
   readonly undoCaptures?: Captures;
+  /** Reads the variables of another function of the step. It is set if only the role can settle the step. */
+  readonly capturesOf?: (fn: object) => Captures;
   readonly retry?: RetryPolicy;
   readonly timeoutMs?: number;
   readonly heartbeatTimeoutMs?: number;
@@ -35,6 +37,6 @@ export interface StepPlan {
   readonly digest?: string;
   readonly ledger?: LedgerCall;
   readonly signature?: Signature;
-  /** The number of the interrupted attempt whose outcome this step establishes. */
+  /** Set if the step only establishes the outcome of earlier attempts: the number of its own first one. */
   readonly settles?: number;
 }

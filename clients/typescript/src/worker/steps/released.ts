@@ -8,9 +8,13 @@ import { createHash } from "node:crypto";
 import * as exact from "../../codecs/exact.js";
 import { textOf } from "../../source/text.js";
 
-/** Of the option `args`. It depends on the order of keys. */
-export function argumentsDigest(args: unknown): string {
-  return createHash("sha256").update(exact.encode(args).body).digest("hex").slice(0, 24);
+/** Of the option `args`, unless a part of it cannot be encoded. It depends on the order of keys. */
+export function argumentsDigest(args: unknown): string | undefined {
+  try {
+    return createHash("sha256").update(exact.encode(args).body).digest("hex").slice(0, 24);
+  } catch {
+    return undefined;
+  }
 }
 
 /** Identifies a function's code, however it is indented. */

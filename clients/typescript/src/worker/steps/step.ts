@@ -27,7 +27,7 @@ export class Step {
   /** The agent may assign another. */
   readonly #requestedKey: string;
   readonly #caller = new AsyncResource("RekindleStep");
-  #attempt = 0;
+  #attempt: number;
   #request = 0;
   #backingOff = false;
   /** False while all attempts were replayed. */
@@ -55,6 +55,7 @@ export class Step {
     if (retiring.has(instance)) refuseRetired(plan.captures?.iterators() ?? []);
     this.answer = new Answer(instance.gate.isProtected);
     this.#requestedKey = plan.key;
+    this.#attempt = (plan.settles ?? 1) - 1;
   }
 
   /** Requests the first attempt. Returns its `result` if the forecast has that, in which case the agent sends none. */
@@ -71,7 +72,7 @@ export class Step {
     const digest = this.plan.digest ?? (ledger?.opaque ? undefined : ledger?.request);
     const { app, start } = this.instance;
     const portable = start.exposed && start.role.includes("[");
-    const attempt = (this.#attempt = this.plan.settles ?? this.#attempt + 1);
+    const attempt = (this.#attempt += 1);
     const signature = attempt === 1 ? this.plan.signature : undefined;
     const begin = !idempotent || compensate !== undefined;
     this.#backingOff = false;
@@ -146,6 +147,11 @@ export class Step {
     else this.#beginAttempt();
   }
 
+  /** An equal call takes its answer. */
+  noteRetry(): void {
+    this.#running?.noteRetry();
+  }
+
   /** The runtime has ended the role's round. An attempt with a compensation is undone if it succeeds. */
   outliveRound(): void {
     this.#running?.abandon();
@@ -218,6 +224,7 @@ export class Step {
   #wasCutShort(mayHaveActed: boolean): void {
     const { idempotent, unknown } = this.plan;
     this.#isInDoubt ||= mayHaveActed;
+    this.instance.doubts.noteOutcome(this.plan, this.#attempt, mayHaveActed ? "unknown" : undefined);
     const canContinue = !mayHaveActed || idempotent === true || unknown !== undefined;
     if (!this.instance.edition.rules.settlesCalls || !canContinue) throw unknownError(this.plan);
     if (!this.answer.done) this.#beginAttempt();
@@ -230,6 +237,7 @@ export class Step {
     // The copy releases the buffer that the frame was read into.
     if (undo) instance.compensations.add({ key, name, order, result: withArguments({ contentType, body: Buffer.from(body) }, plan.recorded), undo });
     instance.compensations.watch(plan);
+    instance.doubts.noteOutcome(plan, this.#attempt, "none");
     if (changed !== undefined) this.#repeat(changed);
     this.#retireGenerators();
     if (this.#running?.knowsStop ?? instance.memos.get(`partial/${key}`) !== undefined) {
@@ -246,7 +254,8 @@ export class Step {
   #failed(payload: Payload): void {
     // A compensation makes one new attempt per incarnation, so the agent's restarts provide the backoff and the limit.
     if (this.plan.compensates !== undefined && !this.#hasRun) return this.#beginAttempt();
-    const { retry, delayMs } = failures.decision(payload);
+    const { retry, delayMs, finding } = failures.decision(payload);
+    this.instance.doubts.noteOutcome(this.plan, this.#attempt, finding, retry);
     // After a doubt, an equal call must look the effect up instead of starting afresh.
     this.#isSpent = !retry && !this.#isInDoubt;
     if (!retry || this.answer.done || (this.plan.retry ?? delayMs) === undefined) return this.#reject(payload);
@@ -284,12 +293,13 @@ export class Step {
     const grant = this.instance.environment.begin?.(this.instance.link.id, frame);
     if (frame.grant !== undefined && grant === undefined) return;
     this.#hasRun = true;
+    if (this.plan.capturesOf) this.instance.doubts.noteOrigin(this.plan.key, frame.key);
     const place = this.instance.environment.loan?.()?.take(this.instance.link.id);
     this.#running = new RunningAttempt(this.instance, this.plan, this.#request, this.#attempt, frame, grant, place);
     this.#running.isUnwanted = this.#isUnwanted;
     if (frame.supplied !== undefined) return this.#running.supply(frame.supplied);
     if (frame.timed_out) return this.#running.reportTimeout();
-    this.#running.start(this.#caller, frame.unknown === true || this.#isInDoubt);
+    this.#running.start(this.#caller, frame.unknown === true || this.#isInDoubt || this.plan.settles !== undefined);
     if (this.#graceMs !== undefined) this.#running.interruptAfter(this.#graceMs);
   }
 }
