@@ -24,6 +24,7 @@ from .stored import (
     deployment_directories,
     embedded_directories,
     encrypted_directories,
+    imported_directories,
     refund_directories,
     shared_stores,
 )
@@ -33,6 +34,7 @@ _STORED = {
     "deployments": deployment_directories,
     "embedded": embedded_directories,
     "encrypted": encrypted_directories,
+    "imported": imported_directories,
     "refunds": refund_directories,
     "shared": shared_stores,
 }
@@ -73,6 +75,7 @@ def main() -> int:
         "write-deployments": "have release 0.8.0 write the unfinished deployment sessions that `check` imports",
         "write-embedded": "have a release write the project directory with an embedded cluster that `check` opens",
         "write-encrypted": "have a release write the encrypted data directories that `check` opens",
+        "write-imported": "have a release import the deployment sessions of 0.8.0, and write the directory that `check` opens",
         "write-refunds": "have a release host each earlier SDK, and write the unpaid refunds that `check` opens",
         "write-shared": "have a release write the two clusters on one blob store that `check` opens",
         "write-log": "have a release write the log of app commands that the state machine's tests replay",

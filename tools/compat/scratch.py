@@ -17,7 +17,7 @@ WORKLOAD = Path(__file__).parent / "workload"
 # A node flag that keeps a busy machine from adding recoveries.
 LONG_LEASE = "--lease-ttl=60s"
 # The feature level of the previous release.
-LOWEST_SERVED_LEVEL = 11
+LOWEST_SERVED_LEVEL = 12
 # Independent of this checkout's path, because data directories that hold it are committed.
 WORKER = '["/bin/sh", "-c", "exec \\"$COMPAT_PYTHON\\" \\"$COMPAT_WORKER\\""]'
 

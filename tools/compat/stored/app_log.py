@@ -1,11 +1,13 @@
 """Records the log, snapshots, history records and archive segments of a release's node that runs every app command.
 
+The node starts on the directory of `deployment_directories`, so the log begins with sessions that it has to import.
 `statemachine/tests/it/compatibility/releases.rs` describes the files, and replays them with the current state machine.
 """
 
 import gzip
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -15,6 +17,8 @@ from tools.cluster import TIMEOUT, ClusterError, until
 from ..scratch import LONG_LEASE, LOWEST_SERVED_LEVEL, Scratch, scratch
 from . import (
     app_sessions,
+    data_directories,
+    deployment_directories,
     ledger_sessions,
     node_files,
     plan_sessions,
@@ -22,12 +26,15 @@ from . import (
     services,
     sessions,
     stop_sessions,
+    tenant_sessions,
     workflow_sessions,
 )
 
 DIRECTORY = Path(__file__).parents[3] / "statemachine/tests/formats/releases"
 # Raft's own entries have no command.
 _MAX_GAP = 3
+# So many cancellations at once share entries.
+_BULK_SESSIONS = 12
 _TRACE = {"TRACEPARENT": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", "TRACESTATE": "vendor=1"}
 
 
@@ -52,7 +59,7 @@ class _Recorder:
     def finish(self) -> dict[str, bytes]:
         self._stop_node()
         log = node_files.log(self._cluster.directory / "logs") | node_files.log(self._cluster.directory / "node")
-        if gaps := [pair for pair in pairwise(sorted(log)) if pair[1] - pair[0] > _MAX_GAP]:
+        if gaps := [pair for pair in pairwise([0, *sorted(log)]) if pair[1] - pair[0] > _MAX_GAP]:
             raise ClusterError(f"the write-ahead logs lack the entries between {gaps}")
         entries = {index.to_bytes(8, "big"): entry for index, entry in log.items()}
         paths = self._cluster.directory.glob("blobs/**/archive-*/*")
@@ -69,7 +76,7 @@ class _Recorder:
 
 def write(commit: str, binary: Path) -> None:
     """Has the binary of a release produce its files."""
-    with scratch(binary) as cluster, node_files.keep_logs(cluster.directory / "node", cluster.directory / "logs"):
+    with _stored_cluster(binary) as cluster:
         app_sessions.prepare(cluster)
         workflow_sessions.prepare(cluster)
         cluster.query("cluster", "secret", "secret")
@@ -78,6 +85,7 @@ def write(commit: str, binary: Path) -> None:
         for agent in ("east", "west"):
             cluster.add_agent(agent, workflow_sessions.blob_store(cluster))
         _upgrade(cluster, recorder)
+        _imports(cluster, recorder)
         plan_sessions.run(cluster, recorder.snapshot)
         _services(cluster, recorder)
         _annex(cluster)
@@ -85,6 +93,7 @@ def write(commit: str, binary: Path) -> None:
         _attached(cluster, recorder, ledger_sessions.python(commit))
         _stops(cluster, recorder)
         _repairs(cluster, recorder)
+        _tenants(cluster, recorder)
         _protocols(cluster, recorder.snapshot)
         recorder.restart_node("--archive-after=1s")
         node_files.wait_until_archived(cluster)
@@ -98,6 +107,19 @@ def write(commit: str, binary: Path) -> None:
         (directory / name).write_bytes(content)
 
 
+@contextmanager
+def _stored_cluster(binary: Path) -> Iterator[Scratch]:
+    with data_directories.reserve_endpoint(), scratch(binary) as cluster:
+        deployment_directories.unpack(cluster)
+        with node_files.keep_logs(cluster.directory / "node", cluster.directory / "logs"):
+            yield cluster
+
+
+def _require(expectations: dict[str, bool]) -> None:
+    if broken := [text for text, holds in expectations.items() if not holds]:
+        raise ClusterError(f"expected: {broken}")
+
+
 def _upgrade(cluster: Scratch, recorder: _Recorder) -> None:
     """Takes a finished and an unfinished session from the previous release's level to the highest."""
     sessions.deploy(cluster, "fleet/fleet.py")
@@ -106,6 +128,19 @@ def _upgrade(cluster: Scratch, recorder: _Recorder) -> None:
     recorder.snapshot()
     recorder.restart_node("--raise-after=1s", "--offload-after=1s")
     until(lambda: cluster.query("cluster", "level")[0]["level"] > LOWEST_SERVED_LEVEL, "a higher level")
+
+
+def _imports(cluster: Scratch, recorder: _Recorder) -> None:
+    """Takes a snapshot of sessions that have only their imported checkpoints."""
+    gate = cluster.directory / cluster.write("gate", "")
+    deployment_directories.import_sessions(cluster)
+    recorder.snapshot()
+
+    gate.unlink()
+    _require(deployment_directories.complete(cluster))
+    cluster.query("session", "cancel", "unwanted")
+    for session in ("unwanted", "done"):
+        cluster.query("session", "delete", session)
 
 
 def _services(cluster: Scratch, recorder: _Recorder) -> None:
@@ -225,8 +260,7 @@ def _stops(cluster: Scratch, recorder: _Recorder) -> None:
     cluster.query("session", "snapshot", "stays.supplied", "supplied.json")
     sessions.start(cluster, "stays.supplied", "supplied-copy", "--from=supplied.json")
     recorder.snapshot()
-    if broken := [text for text, holds in stop_sessions.complete(cluster).items() if not holds]:
-        raise ClusterError(f"expected: {broken}")
+    _require(stop_sessions.complete(cluster))
 
 
 def _repairs(cluster: Scratch, recorder: _Recorder) -> None:
@@ -240,8 +274,29 @@ def _repairs(cluster: Scratch, recorder: _Recorder) -> None:
         workflow_sessions.deploy_edited(cluster, "tours", "\n    return name\n", schedule)
         cluster.query("schedule", "pause", "tours", "schedule-1")
     recorder.snapshot()
-    if broken := [text for text, holds in repair_sessions.complete(cluster, recorder.web).items() if not holds]:
-        raise ClusterError(f"expected: {broken}")
+    _require(repair_sessions.complete(cluster, recorder.web))
+
+
+def _tenants(cluster: Scratch, recorder: _Recorder) -> None:
+    """Takes a snapshot with the sessions and settings of level 12, rolls the canary back, and cancels many sessions at once."""
+    hold = cluster.directory / cluster.write("hold", "")
+    tenant_sessions.create(cluster)
+    cluster.query("session", "checkpoint", "tenants.tabled")
+    recorder.snapshot()
+
+    hold.unlink()
+    _require(tenant_sessions.complete(cluster))
+    cluster.query("app", "release", "tenants", "1")
+    cluster.query("app", "limit", "tenants", "tenant", "--key=ada")
+    cluster.query("schedule", "delete", "tenants", "digest-ada")
+    bulk = [f"bulk-{number}" for number in range(_BULK_SESSIONS)]
+    for session in bulk:
+        sessions.start(cluster, "tenants.metered", session, "--label=tenant=bob")
+    for session in bulk:
+        sessions.wait_for_question(cluster, session)
+    cluster.query("session", "cancel", "--label=tenant=bob")
+    for session in bulk:
+        sessions.wait_for_status(cluster, session, "cancelled")
 
 
 def _protocols(cluster: Scratch, snapshot: Callable[[], None]) -> None:

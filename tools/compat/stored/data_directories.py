@@ -2,7 +2,8 @@
 
 Each archive holds a node and an agent that were killed with one session completed and another one running. From 9339f13e on
 it also holds the sessions of `app_sessions`, from be91d4be on those of `workflow_sessions`, from fe7b329e on those of
-`ledger_sessions`, and from 4e215796 on those of `stop_sessions`. From cf139602 on, the waiting sessions are offloaded.
+`ledger_sessions`, from 4e215796 on those of `stop_sessions`, and from 5705ef55 on those of `tenant_sessions`.
+From cf139602 on, the waiting sessions are offloaded.
 """
 
 import errno
@@ -12,12 +13,11 @@ import subprocess
 import tarfile
 import time
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 
 from tools.cluster import until
 
 from ..scratch import LONG_LEASE, LOWEST_SERVED_LEVEL, WORKLOAD, Scratch, deployment, scratch
-from . import app_sessions, ledger_sessions, node_files, sessions, stop_sessions, workflow_sessions
+from . import app_sessions, ledger_sessions, node_files, sessions, stop_sessions, tenant_sessions, workflow_sessions
 
 DIRECTORY = Path(__file__).parents[1] / "data"
 # It has no steps, outputs, borders or feature levels.
@@ -39,27 +39,19 @@ def releases(directory: Path = DIRECTORY) -> list[str]:
 
 def write(commit: str, binary: Path) -> None:
     """Has the binary of a release write its archive."""
-    # A session runs in the directory of its deployment file, so that has to exist on every machine.
-    with (
-        reserve_endpoint(),
-        scratch(binary) as cluster,
-        NamedTemporaryFile("w", dir="/tmp", suffix=".toml") as file,
-        NamedTemporaryFile("w", dir="/tmp", suffix=".scr") as protocol,
-    ):
+    with reserve_endpoint(), scratch(binary) as cluster:
         prepare(cluster, commit)
-        Path(protocol.name).write_text((WORKLOAD / "loop.scr").read_text())
-        retention = "" if commit == FIRST_RELEASE else 'retention = "durable"'
-        Path(file.name).write_text(deployment(top=retention, protocol=Path(protocol.name)))
+        file = _write_deployment(cluster, top="" if commit == FIRST_RELEASE else 'retention = "durable"')
         web = cluster.ports.reserve()
         if commit in _WITHOUT_WORKFLOWS:
             processes = [cluster.add_node(), cluster.add_agent("west")]
         else:
             processes = _start_with_archived_sessions(cluster, web)
         finish = cluster.directory / cluster.write("finish", "")
-        cluster.query("session", "start", file.name, "--session=done", "--watch")
+        cluster.query("session", "start", file, "--session=done", "--watch")
         finish.unlink()
         lines = cluster.directory / cluster.write("worker-lines", "")
-        cluster.query("session", "start", file.name, "--session=running")
+        cluster.query("session", "start", file, "--session=running")
         until(lambda: lines.read_text().count('"stored"') >= 20, "checkpoints")
         cluster.write("hold", "")
         names = ["node", "west", "level"]
@@ -76,6 +68,8 @@ def write(commit: str, binary: Path) -> None:
         if stop_sessions.are_stored_by(commit):
             workflow_sessions.deploy(cluster, stop_sessions.APP)
             stop_sessions.create(cluster)
+        if tenant_sessions.are_stored_by(commit):
+            tenant_sessions.create(cluster)
         time.sleep(_SETTLE_S)
         (status,) = cluster.query("cluster", "status")
         for process in processes:
@@ -131,18 +125,24 @@ def check(commit: str, binary: Path, *, encrypts: bool = False) -> list[str]:
             expectations |= ledger_sessions.judge(cluster, ledger_sessions.python(commit))
         if stop_sessions.are_stored_by(commit):
             expectations |= stop_sessions.complete(cluster)
+        if tenant_sessions.are_stored_by(commit):
+            expectations |= tenant_sessions.complete(cluster)
         expectations |= _complete_deployment(cluster, commit)
         return [f"expected: {text}" for text, holds in expectations.items() if not holds]
+
+
+def _write_deployment(cluster: Scratch, top: str = "") -> str:
+    """Returns the name of a deployment file in a directory of its own, because a start uploads that."""
+    (cluster.directory / "loop").mkdir()
+    cluster.write("loop/loop.scr", (WORKLOAD / "loop.scr").read_text())
+    return cluster.write("loop/loop.toml", deployment(top=top, protocol=Path("loop.scr")))
 
 
 def _complete_deployment(cluster: Scratch, commit: str) -> dict[str, bool]:
     """Finishes the session `running`. If a release up to 0.8.0 has started it, that takes an import."""
     if sessions.show(cluster, "running")["status"] == "paused":
         cluster.raise_level()
-        (cluster.directory / "loop").mkdir()
-        cluster.write("loop/loop.scr", (WORKLOAD / "loop.scr").read_text())
-        file = cluster.write("loop/loop.toml", deployment(protocol=Path("loop.scr")))
-        cluster.query("session", "start", file, "--session=running")
+        cluster.query("session", "start", _write_deployment(cluster), "--session=running")
     cluster.query("session", "watch", "running")
     statuses = {sessions.show(cluster, session)["status"] for session in ("done", "running")}
     result = json.loads((cluster.directory / "result-running.json").read_text())

@@ -14,6 +14,7 @@ from ..scratch import LONG_LEASE, Scratch, scratch
 from . import data_directories, refund_directories, sessions, workflow_sessions
 
 DIRECTORY = data_directories.DIRECTORY / "deployments"
+_LAST_RELEASE = "cf139602"
 _FILES = {
     **dict.fromkeys(("open", "undone", "kept", "blob", "paused"), "market/saving.toml"),
     **dict.fromkeys(("answered", "changed"), "market/asking.toml"),
@@ -78,7 +79,6 @@ def _upgrade(cluster: Scratch) -> dict[str, bool]:
         "a resume names that command": "session start FILE" in cluster.run("session", "resume", "open").stderr,
         "a finished session has its outputs": _outputs(cluster, "done") == ["clerk"] * 4,
         "an unfinished session has its released outputs": _outputs(cluster, "open") == ["clerk"] * 2,
-        "an import needs the level": "cluster level --raise" in _refusal(cluster, _FILES["open"]),
     }
     cluster.raise_level()
     cluster.write("market/other.scr", (cluster.directory / "market/sale.scr").read_text().replace("close", "quit"))
@@ -97,7 +97,7 @@ def _upgrade(cluster: Scratch) -> dict[str, bool]:
 
 def _kill_before_the_entry(cluster: Scratch) -> dict[str, bool]:
     """One import fails while it reads a blob, and the node is killed during the others."""
-    _start_at_highest_level(cluster)
+    start_at_highest_level(cluster)
     cluster.write("gate", "")
     cluster.kill("west")
     failed = cluster.run("session", "start", _FILES["blob"], "--session=blob", "--timeout=3s")
@@ -112,9 +112,9 @@ def _kill_before_the_entry(cluster: Scratch) -> dict[str, bool]:
 
 
 def _kill_after_the_entry(cluster: Scratch) -> dict[str, bool]:
-    _start_at_highest_level(cluster)
+    start_at_highest_level(cluster)
     cluster.write("gate", "")
-    _import(cluster)
+    import_sessions(cluster)
     until(lambda: sessions.steps(cluster.directory / "steps", "open").count("start") > 1, "a worker")
     cluster.kill("west", "node")
     _start(cluster)
@@ -124,7 +124,7 @@ def _kill_after_the_entry(cluster: Scratch) -> dict[str, bool]:
 
 def _kill_in_the_repeated_sale(cluster: Scratch) -> dict[str, bool]:
     """It spares the sessions with answers: once one is delivered, the loss of the agent asks again, as in any app."""
-    _start_at_highest_level(cluster)
+    start_at_highest_level(cluster)
     cluster.write("hold", "")
     for session in _FILES.keys() - {"paused", *_ASKING}:
         cluster.query("session", "start", _FILES[session], "--session", session)
@@ -142,7 +142,7 @@ def _restore_the_backup(cluster: Scratch) -> dict[str, bool]:
     cluster.start_printed_node("node", cluster.cli("cluster", "snapshot", "restore", "backup", *target).stdout)
     cluster.add_agent("west", workflow_sessions.blob_store(cluster))
     cluster.raise_level()
-    _import(cluster)
+    import_sessions(cluster)
     holds = {"the restore's pause stays": sessions.show(cluster, "open")["status"] == "paused"}
     for session in _FILES.keys() - {"paused"}:
         cluster.query("session", "resume", session)
@@ -151,7 +151,7 @@ def _restore_the_backup(cluster: Scratch) -> dict[str, bool]:
 
 def _start_from_snapshots(cluster: Scratch) -> dict[str, bool]:
     """A copy has a generation of its own, so it does not find the shipment whose step is open."""
-    _start_at_highest_level(cluster)
+    start_at_highest_level(cluster)
     holds: dict[str, bool] = {}
     for session, effects in zip(_SNAPSHOTS, (_SALES[5:], _SALES[6:]), strict=True):
         copy = f"{session}-copy"
@@ -185,18 +185,40 @@ def check(commit: str, binary: Path) -> list[str]:
 def check_scenario(commit: str, binary: Path, scenario: str) -> list[str]:
     """Plays a scenario, finishes each session, and describes what went wrong."""
     with data_directories.reserve_endpoint(), scratch(binary) as cluster:
-        _prepare(cluster)
-        data_directories.extract(cluster, DIRECTORY / f"{commit}.tar.xz")
-        cluster.write("upgraded", "")
+        unpack(cluster, commit)
         holds = SCENARIOS[scenario](cluster)
-        _import(cluster)
-        holds["an operator's pause stays"] = sessions.show(cluster, "paused")["status"] == "paused"
-        cluster.query("session", "resume", "paused")
-        for session in _FILES:
-            _finish(cluster, session)
-            holds |= _judge(cluster, session)
-        holds["the open step is looked up"] = "look up 3" in sessions.steps(cluster.directory / "steps", "open")
+        import_sessions(cluster)
+        holds |= complete(cluster)
         return [f"expected: {text}" for text, is_true in holds.items() if not is_true]
+
+
+def unpack(cluster: Scratch, commit: str = _LAST_RELEASE) -> None:
+    """Gives the cluster the files of a release's archive, and the deployment files."""
+    _prepare(cluster)
+    data_directories.extract(cluster, DIRECTORY / f"{commit}.tar.xz")
+    cluster.write("upgraded", "")
+
+
+def leave_imported(cluster: Scratch) -> None:
+    """Imports every session, lets some of them repeat their third sale, and kills the cluster."""
+    start_at_highest_level(cluster)
+    cluster.write("hold", "")
+    for session in ("open", "undone", "kept"):
+        cluster.query("session", "start", _FILES[session], "--session", session)
+        until((cluster.directory / f"held-{session}").exists, f"`{session}` to stand still")
+    cluster.write("gate", "")
+    import_sessions(cluster)
+    cluster.kill("west", "node")
+
+
+def complete(cluster: Scratch) -> dict[str, bool]:
+    """Runs every imported session to its end. Returns each expectation with whether it holds."""
+    holds = {"an operator's pause stays": sessions.show(cluster, "paused")["status"] == "paused"}
+    cluster.query("session", "resume", "paused")
+    for session in _FILES:
+        _finish(cluster, session)
+        holds |= _judge(cluster, session)
+    return holds | {"the open step is looked up": "look up 3" in sessions.steps(cluster.directory / "steps", "open")}
 
 
 def _prepare(cluster: Scratch) -> None:
@@ -209,13 +231,14 @@ def _start(cluster: Scratch) -> None:
     cluster.add_agent("west", workflow_sessions.blob_store(cluster))
 
 
-def _start_at_highest_level(cluster: Scratch) -> None:
+def start_at_highest_level(cluster: Scratch) -> None:
+    """Starts the node and the agent, and raises the feature level."""
     _start(cluster)
     cluster.raise_level()
 
 
-def _import(cluster: Scratch) -> None:
-    """Skips the sessions that run: they may finish at any moment, and a start under a finished id is refused."""
+def import_sessions(cluster: Scratch) -> None:
+    """Imports the stored sessions, except those that run: they may finish at any moment, and a start under a finished id is refused."""
     for session, file in _FILES.items():
         if sessions.show(cluster, session)["status"] == "paused":
             cluster.query("session", "start", file, "--session", session)

@@ -60,6 +60,7 @@ def check(commit: str, binary: Path) -> list[str]:
     with scratch(binary) as cluster:
         with tarfile.open(DIRECTORY / f"{commit}.tar.xz") as archive:
             archive.extractall(cluster.directory)
+        _upgrade_programs(cluster)
         with _embedded(cluster) as web:
             cluster.raise_level()
             _serve_latest(cluster)
@@ -78,6 +79,12 @@ def check(commit: str, binary: Path) -> list[str]:
         parcels = _parcels(cluster)
         expectations[f"each transaction commits once, not {parcels}"] = parcels == list(_PARCELS)
         return [f"expected: {text}" for text, holds in expectations.items() if not holds]
+
+
+def _upgrade_programs(cluster: Scratch) -> None:
+    """Follows the changelog, as the owner of a served program has to."""
+    for program in (cluster.directory / "front-desk").glob("*.py"):
+        program.write_text(program.read_text().replace(" edition=3,", ""))
 
 
 def _ledgers(commit: str) -> dict[str, End]:

@@ -61,14 +61,18 @@ def keep_logs(data_directory: Path, kept: Path) -> Iterator[None]:
     ended = threading.Event()
 
     def link() -> None:
+        with suppress(FileNotFoundError):
+            for path in data_directory.rglob(_LOG_FILES):
+                with suppress(FileExistsError):
+                    (kept / path.name).hardlink_to(path)
+
+    def keep_linking() -> None:
         while not ended.wait(_LINK_INTERVAL_S):
-            with suppress(FileNotFoundError):
-                for path in data_directory.rglob(_LOG_FILES):
-                    with suppress(FileExistsError):
-                        (kept / path.name).hardlink_to(path)
+            link()
 
     kept.mkdir()
-    thread = threading.Thread(target=link)
+    link()
+    thread = threading.Thread(target=keep_linking)
     thread.start()
     try:
         yield

@@ -13,7 +13,7 @@ from . import data_directories, sessions, workflow_sessions
 
 DIRECTORY = data_directories.DIRECTORY / "refunds"
 # The number of editions of each release that has compensations as closures.
-_SDKS = {"be91d4be": 1, "fe7b329e": 1, "acd68799": 2, "4e215796": 3, "cad44a49": 3, "cf139602": 3}
+_SDKS = {"be91d4be": 1, "fe7b329e": 1, "acd68799": 2, "4e215796": 3, "cad44a49": 3, "cf139602": 3, "5705ef55": 1}
 _ORDERS = {f"{commit}-{edition}": (commit, edition) for commit, count in _SDKS.items() for edition in range(1, count + 1)}
 
 
@@ -47,9 +47,10 @@ def check(commit: str, binary: Path) -> list[str]:
         cluster.add_node(LONG_LEASE)
         cluster.add_agent("west", workflow_sessions.blob_store(cluster))
         cluster.raise_level()
-        for order in _ORDERS:
+        orders = _orders(commit)
+        for order in orders:
             sessions.approve(cluster, order)
-        return [wrong for order in _ORDERS if (wrong := _judge(cluster, order))]
+        return [wrong for order in orders if (wrong := _judge(cluster, order))]
 
 
 def extract_sdk(cluster: Scratch, release: str) -> Path:
@@ -59,6 +60,12 @@ def extract_sdk(cluster: Scratch, release: str) -> Path:
     with tarfile.open(fileobj=io.BytesIO(files)) as archive:
         archive.extractall(cluster.directory / release)
     return cluster.directory / release
+
+
+def _orders(commit: str) -> list[str]:
+    """Those in the archive of a release, which has no later SDK."""
+    sdks = list(_SDKS)
+    return [order for order, (owner, _) in _ORDERS.items() if sdks.index(owner) <= sdks.index(commit)]
 
 
 def _leave_waiting(cluster: Scratch, source: str, order: str, edition: int) -> None:

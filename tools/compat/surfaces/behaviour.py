@@ -96,7 +96,7 @@ class _DeploymentTour(Tour):
     def start_cluster(self) -> None:
         self.cluster.environment["REKINDLE_SECRET_FILE"] = "secret"
         self.node = self.cluster.add_node("--metrics", self.metrics["node"], LONG_LEASE, "--vote-after=1h")
-        self.cluster.add_agent("west", "--metrics", self.metrics["agent"], "--label=zone=a", "--capacity=8")
+        self.cluster.add_agent("west", "--metrics", self.metrics["agent"], "--label=zone=a")
 
     def running_session(self) -> None:
         self.note("session start job/loop.toml --session loop")

@@ -13,13 +13,9 @@ retention = "durable"
 recovery = "protocol"
 recovery = "all-for-one"
 max_restarts = 3
-window = "1h 30m"
 widen = true
-backoff = { first = "250ms", most = "2m" }
-lost_after = "30s"
 spread = "zone"
 checkpoint_every = 4
-max_rollback = 2
 max_line = "8MiB"
 max_checkpoint = "1GiB"
 env = { NAME = "value" }
@@ -32,7 +28,6 @@ recovery = "replay"
 fresh_at_borders = true
 agent = "west"
 place = { label = "gpu" }
-place = { prefer = "zone=a" }
 stall_timeout = "30s"
 alive_by_log = false
 grace = "5s"
@@ -46,14 +41,13 @@ cpu = 0.5
 cpu = 2
 processes = 64
 open_files = 1024
-version = ["deployment.toml"]
 """
 _NODE = """
 listen = "127.0.0.1:1"
 cluster = "other"
 vote_after = "5s"
 raise_after = "1h"
-highest_level = 11
+highest_level = 12
 keep_free = "1GiB"
 lease_ttl = "5s"
 heartbeat = "20ms"
@@ -66,6 +60,7 @@ public_url = "http://127.0.0.1:4"
 allow_origin = ["http://127.0.0.1:5"]
 history_budget = "1GiB"
 archive_after = "1d"
+offload_after = "1m"
 insecure = true
 log = "info"
 log_format = "json"
@@ -75,7 +70,6 @@ advertise = "127.0.0.1:2"
 blobs = "blobs"
 label = ["zone=a", "gpu"]
 namespace = ["team"]
-capacity = 8
 resource = ["gpu=4"]
 limit = ["log_line_bytes=8KiB"]
 drain = "30s"

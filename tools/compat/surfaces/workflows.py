@@ -1,4 +1,4 @@
-"""What feature level 6 shows to programs: workflows, signals, rewinds, flow control, schedules, timelines and bulk actions."""
+"""What feature levels 6 and 12 show to programs: workflows, signals, rewinds, flow control, schedules, timelines, bulk actions and releases."""
 
 from pathlib import Path
 
@@ -19,6 +19,7 @@ def observe(binary: Path, recorded: set[str]) -> set[str]:
         tour.command_line()
         tour.http_api()
         tour.flow_control()
+        tour.tenants()
         return tour.finish()
 
 
@@ -95,3 +96,30 @@ class _WorkflowTour(AppTour):
         self.note_metrics("rekindle_app_queue_age_seconds{")
         self.note("session terminate --app desk --status queued,delayed --dry-run")
         self.note("session terminate --app desk --status queued,delayed")
+
+    def tenants(self) -> None:
+        self.note("schedule set desk.report weekly", "0 8 29 2 *", "--label=tenant=ada", "--key=ada", "--max-late=2h", "--input=1")
+        self.note("session start --app desk.booking --session tenant --key joe --label tenant=ada")
+        self.question("tenant", "add")
+        for command in (
+            "schedule list --label tenant=ada",
+            "schedule delete desk weekly",
+            "schedule delete desk leap",
+            "app limit desk provider --key ada --rate 10/s --concurrent 2 --burst 5",
+            "app limit desk",
+            "app limit desk missing --concurrent 1",
+            "app release desk next --share 10",
+            "app release desk missing",
+            "session tree tenant",
+            "session list --label tenant=ada --roots",
+            "session start --app desk.booking --session tenant --input 1",
+        ):
+            self.note(command)
+        schedule = {"cron": "0 8 29 2 *", "input": 1, "labels": {"tenant": "ada"}, "key": "ada", "max_late_ms": 7_200_000}
+        self.call("PUT", "/apps/desk.report/schedules/monthly", schedule)
+        self.call("PUT", "/apps/desk.report/schedules/monthly", schedule, label="again")
+        self.call("POST", "/apps/desk/limits/provider", {"rate": "5/s"})
+        for route in ("/apps/desk/limits", "/apps/desk/schedules", "/apps/desk/schedules/monthly", "/sessions/tenant/tree"):
+            self.call("GET", route)
+        self.call("POST", "/erasures", {"labels": {"tenant": "ada"}, "terminate": True, "dry_run": True})
+        self.call("DELETE", "/apps/desk/schedules/monthly")

@@ -10,11 +10,18 @@ from tools.compat.stored import (
     deployment_directories,
     embedded_directories,
     encrypted_directories,
+    imported_directories,
     refund_directories,
     shared_stores,
 )
 
 BINARY = binary()
+# The archives of a later release have all the sessions of these.
+SUPERSEDED = {"cf139602"}
+
+
+def tiered(releases):
+    return [pytest.param(release, marks=pytest.mark.slow) if release in SUPERSEDED else release for release in releases]
 
 
 @pytest.mark.parametrize(
@@ -26,7 +33,7 @@ def test_the_recorded_facts_hold(surface):
 
 
 @pytest.mark.parametrize("encrypts", [pytest.param(False, id="plain"), pytest.param(True, id="encrypted", marks=pytest.mark.slow)])
-@pytest.mark.parametrize("release", data_directories.releases())
+@pytest.mark.parametrize("release", tiered(data_directories.releases()))
 def test_the_stored_sessions_of_a_release_finish(release, encrypts):
     breaks = data_directories.check(release, BINARY, encrypts=encrypts)
     assert not breaks, "\n".join(breaks)
@@ -36,6 +43,13 @@ def test_the_stored_sessions_of_a_release_finish(release, encrypts):
 @pytest.mark.parametrize("release", deployment_directories.releases())
 def test_the_deployment_sessions_of_a_release_finish_after_their_import(release, scenario):
     breaks = deployment_directories.check_scenario(release, BINARY, scenario)
+    assert not breaks, "\n".join(breaks)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", imported_directories.releases())
+def test_the_sessions_that_a_release_has_imported_finish(release):
+    breaks = imported_directories.check(release, BINARY)
     assert not breaks, "\n".join(breaks)
 
 
@@ -60,7 +74,7 @@ def test_two_clusters_of_a_release_continue_on_their_shared_store(release):
     assert not breaks, "\n".join(breaks)
 
 
-@pytest.mark.parametrize("release", refund_directories.releases())
+@pytest.mark.parametrize("release", tiered(refund_directories.releases()))
 def test_no_stored_order_refunds_too_much(release):
     breaks = refund_directories.check(release, BINARY)
     assert not breaks, "\n".join(breaks)

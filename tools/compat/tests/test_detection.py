@@ -42,7 +42,7 @@ def test_a_renamed_flag_fails_the_check(tmp_path):
 def test_hidden_flags_values_and_commands_count_as_present(tmp_path):
     script = f"""#!/bin/sh
 help=$("{BINARY.resolve()}" "$@") || exit
-printf '%s\\n' "$help" | grep -Ev -e '--kill-leader|--capacity|- svg:|^  cordon '
+printf '%s\\n' "$help" | grep -Ev -e '--kill-leader|--namespace|- svg:|^  cordon '
 """
     assert record.check("cli", executable(tmp_path / "rekindle", script.encode())) == []
 
@@ -129,7 +129,7 @@ def test_typescript_exports(tmp_path):
 
 
 def test_a_removed_route_or_a_new_required_key_is_a_break():
-    document = json.loads((ROOT / "crates/web/src/api/openapi.json").read_text())
+    document = json.loads((ROOT / "frontends/web/src/api/openapi.json").read_text())
     before = set(openapi.document_facts(document))
     del document["paths"]["/apps"]
     document["components"]["schemas"]["Start"]["required"] = ["id"]

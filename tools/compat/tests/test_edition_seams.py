@@ -11,11 +11,11 @@ SEAMS = {
     "clients/python/rekindle/editions.py",
     "clients/rust-sdk/src/edition.rs",
     "clients/typescript/src/editions.ts",
-    "statemachine/src/apps/model/interactions/ledger/edition.rs",
+    "statemachine/model/src/interactions/ledger/edition.rs",
 }
-SHIPPED = "agent cli clients/python clients/rust-macros clients/rust-sdk clients/typescript crates node statemachine"
+SHIPPED = "agent cli clients/python clients/rust-macros clients/rust-sdk clients/typescript connectors frontends node statemachine"
 EXEMPT = re.compile(r"(^|/)(tests?|testdata|released)(/|\.\w+$)")
-COMMENT = re.compile(r"(?m)(//|# |^\s*/?\*).*")
+COMMENT = re.compile(r"(?m)(//|# |^\s*(/\*|\* )).*")
 COMPARISON = re.compile(
     r"""edition[\w.]*(\([\w.]*\))?\ *(([<>]=?|[=!]==?)\ *(Some\()?\d | (not\ )?in\ [(\[{]\d)
     | \d\ *([<>]=?|[=!]==?)\ *[\w.]*edition

@@ -4,7 +4,7 @@ from effects import CENTURY
 
 import rekindle
 
-app = rekindle.App("lockers", edition=3, keep=CENTURY, evict_after="100ms")
+app = rekindle.App("lockers", keep=CENTURY, evict_after="100ms")
 # Just too large for the log, because an encrypted blob does not compress.
 LARGE_BYTES = 513 << 10
 

@@ -15,7 +15,7 @@ global protocol Permit(role clerk, role office, role guest) {{
 }}
 """
 
-app = rekindle.App("permits", protocol=rekindle.Protocol(PROTOCOL), edition=3, keep=CENTURY, evict_after="100ms")
+app = rekindle.App("permits", protocol=rekindle.Protocol(PROTOCOL), keep=CENTURY, evict_after="100ms")
 app.external("guest")
 
 

@@ -13,7 +13,7 @@ from effects import CENTURY, perform, undo
 
 import rekindle
 
-app = rekindle.App("stays", edition=3, keep=CENTURY, evict_after="100ms", cancel_grace="60s")
+app = rekindle.App("stays", keep=CENTURY, evict_after="100ms", cancel_grace="60s")
 
 
 class Board(enum.Enum):

@@ -7,7 +7,7 @@ from effects import CENTURY, perform
 
 import rekindle
 
-app = rekindle.App("tours", edition=3, keep=CENTURY, evict_after="100ms")
+app = rekindle.App("tours", keep=CENTURY, evict_after="100ms")
 
 
 @rekindle.step(idempotent=True)
