@@ -1,5 +1,6 @@
 # Two ways to the same image. `built` compiles from source; `prebuilt` takes binaries from docker/bin, for machines
 # whose engine reaches no registry. It comes first: the classic builder builds every stage up to its target.
+# Debian 12 has Python 3.11, on which the tests run. Stored bundles use the Python of the image.
 ARG RUST_IMAGE=rust:1.100-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 

@@ -88,12 +88,12 @@ services:
     network_mode: service:${VICTIM:-node1}
   # With `--profile watch`: http://127.0.0.1:3000, and http://127.0.0.1:9090 for questions of your own.
   prometheus:
-    image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.5.0}
+    image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.16.0}
     profiles: [watch]
     volumes: ["./prometheus.yaml:/etc/prometheus/prometheus.yml:ro", "./alerts.yaml:/etc/prometheus/alerts.yaml:ro"]
     ports: ["127.0.0.1:9090:9090"]
   grafana:
-    image: ${GRAFANA_IMAGE:-grafana/grafana:12.1.0}
+    image: ${GRAFANA_IMAGE:-grafana/grafana:13.3.1}
     profiles: [watch]
     environment: {GF_AUTH_ANONYMOUS_ENABLED: "true", GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/provisioning/dashboards/rekindle.json}
     volumes: ["./grafana:/etc/grafana/provisioning:ro"]

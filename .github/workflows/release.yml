@@ -17,7 +17,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 150
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: The tag matches the version
@@ -41,7 +41,7 @@ jobs:
         run: tools/scripts/setup-node.sh && tools/packaging/dist.sh target/release/rekindle target/dist npm
       - run: tools/packaging/dist.sh target/release/rekindle target/dist image
       - run: tools/packaging/check.sh target/dist wheel tarball deb image
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/dist/rekindle[-_]*
@@ -53,10 +53,10 @@ jobs:
     env:
       MACOSX_DEPLOYMENT_TARGET: "14.0"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
       - name: Build the wheel
@@ -66,7 +66,7 @@ jobs:
           python3 -m pip wheel --no-deps --wheel-dir target/dist .
       - name: Run the first tutorial
         run: python3 -m pip install target/dist/rekindle-*macosx*.whl && tools/packaging/check-tutorial.sh
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: macos
           path: target/dist/rekindle-*macosx*.whl
@@ -83,10 +83,10 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: dist
           merge-multiple: true
