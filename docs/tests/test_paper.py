@@ -16,7 +16,7 @@ from tools.bench import evaluation
 def test_the_paper_runs_and_its_report_reaches_the_manual(rekindle, tmp_path):
     # With the second unit, the contenders run at once.
     options = "ring --paper --unit 2 --unit 50 --crashes 1 --runs 1 -o json".split()
-    command = [rekindle, "bench", "strategies", *options, "--out", tmp_path]
+    command = [f"{rekindle}-bench", "strategies", *options, "--out", tmp_path]
     paper = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
 
     edges = [(edge["earlier"], edge["later"]) for edge in paper["example"]["dependencies"]]
