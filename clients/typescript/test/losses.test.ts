@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { request } from "node:http";
 import { type AddressInfo, type Socket, createServer } from "node:net";
+import { setTimeout } from "node:timers/promises";
 import { inspect } from "node:util";
 
 import { App, type Attempt, type Context, NotExecuted, TerminalError, idempotencyKey, step } from "../src/index.js";
@@ -315,4 +316,24 @@ test("a checkpoint keeps the inline compensation of a top-level step", async () 
   await second.send({ type: "restore", payload });
   await second.start();
   assert.equal(only(await second.send({ type: "cancel" }), "step").name, "compensate charge");
+});
+
+test("a role is idle again after the warning about a late success", async () => {
+  let succeed = (): void => undefined;
+  const app = new App("test").role("a", async (ctx) => {
+    await ctx.step("pay", () => new Promise<void>((resolve) => (succeed = resolve)), { timeout: 1 }).catch(() => undefined);
+    await ctx.sleep("1h");
+  });
+  const agent = new Agent(app);
+  const until = async (type: Frame["type"], frames: Frame[] = []): Promise<Frame[]> => {
+    while (!frames.some((frame) => frame.type === type)) frames.push(...(await setTimeout(5).then(() => agent.send())));
+    return frames;
+  };
+  const { request } = only(await agent.start(), "step");
+  const { outcome, payload } = only(await until("complete", await agent.send({ type: "run", request })), "complete");
+  await agent.send({ type: "result", request, outcome, order: 1, now: 0, payload });
+  agent.showsIdle = true;
+  await until("idle");
+  succeed();
+  assert.deepEqual((await until("idle")).map(({ type }) => type), ["log", "idle"]);
 });

@@ -12,6 +12,7 @@ import rekindle
 from rekindle import testing
 from rekindle.ai.steps import check_options
 from rekindle.worker.steps import hedging
+from rekindle.worker.transport.link import Link
 from tools.cluster import TIMEOUT, until
 
 # A list in a closure would be part of a call's identity, so that a change between a timeout and its retry would make another call.
@@ -257,6 +258,30 @@ def test_a_loop_replaces_the_hung_attempt_of_an_idempotent_step_under_the_same_k
         handle.send("end")
         assert (handle.result(TIMEOUT), provider.end(handle), errors) == ("paid", ("completed", []), [])
     assert (len(starts) > 1, len(set(keys))) == (True, 1)
+
+
+def test_a_session_is_evicted_although_a_late_success_follows_its_idle_report(make_provider, monkeypatch):
+    provider, frames, write = make_provider(cancel_grace=0.01, evict_after=1), [], Link.write
+    monkeypatch.setattr(Link, "write", lambda link, header, *rest, **options: (frames.append(header), write(link, header, *rest, **options)))
+    provider.hold("hang")
+
+    @rekindle.step(idempotent=True, timeout=0.01)
+    def pay():
+        provider.gates["hang"].wait()
+
+    @provider.app.workflow
+    async def flow(ctx):
+        with pytest.raises(rekindle.StepTimeout):
+            await pay()
+        await ctx.signal("end")
+
+    with provider.serve() as client:
+        handle = client.start(flow)
+        until(lambda: handle.status().questions and '"idle"' in frames[-1])
+        provider.release("hang")
+        until(lambda: handle.status().status == "waiting")
+        handle.send("end")
+        assert provider.end(handle)[0] == "completed"
 
 
 def refund(receipt):

@@ -60,6 +60,11 @@ export class Activity {
     };
   }
 
+  /** The agent takes the warning about a late success for activity, so the instance has to report again that it is idle. */
+  noteLateSuccess(): void {
+    this.onActivity();
+  }
+
   /** Has the agent hold the session's key and permits for the code that still runs. */
   reportStragglers(only?: Running): void {
     const attempts = [...this.#executing].filter((attempt) => attempt === (only ?? attempt));

@@ -400,6 +400,7 @@ export class RunningAttempt implements Running {
     const { instance, plan } = this;
     const limit = this.#isAbandoned ? "round" : "timeout";
     this.#warn(`still ran after its ${limit}, and has succeeded${plan.compensate ? "" : "; its effect stays"}`);
+    instance.activity.noteLateSuccess();
     if (plan.compensate === undefined) return;
     if (plan.capturesOf) instance.doubts.noteLateSuccess(plan.key, this.number);
     const release = this.#release;
