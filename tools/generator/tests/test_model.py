@@ -89,14 +89,15 @@ def test_a_late_success_is_undone_or_reported():
     assert rules(program, events, result=["timeout"], gone={"p"}) == ["late"]
 
 
-def test_a_closure_pauses_only_in_doubt_and_with_a_checkpoint():
+def test_a_closure_pauses_only_in_doubt_and_before_a_checkpoint_of_its_role():
     pause = [("resume", 0, "step `step-1` may have taken effect, and cannot be compensated", "", "")]
     booking = step("idempotent", compensate=True, timeout="hang")
     program = Program([booking, Checkpoint("checkpoint", 2, repeat=True)], "fail")
     doubt = [*runs(A), ("value", 1, "timeout"), *pause]
     assert rules(program, doubt, "failed", orphans=REPORTED) == []
     assert rules(program, doubt, "failed") == ["late"]
-    assert rules(Program([booking], "fail"), doubt, "failed", orphans=REPORTED) == ["status"]
+    for without in (Program([booking], "fail", helper_checkpoint="head"), Program(program.ops[::-1], "fail")):
+        assert rules(without, doubt, "failed", orphans=REPORTED) == ["status"]
     assert rules(program, returns(A) + pause + undoes(A), "failed") == ["status"]
 
 
