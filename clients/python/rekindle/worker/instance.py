@@ -477,7 +477,8 @@ class Instance:
     def _send_failure(self, error: BaseException) -> str:
         self._report(error)
         traceback = masked(failures.format_traceback(error))
-        header = json.dumps({"type": "failed", "error": masked(summary(error)), "traceback": traceback})
+        text = summary(error) + mistakes.remedy(error, self.context)
+        header = json.dumps({"type": "failed", "error": masked(text), "traceback": traceback})
         self.link.write(header)
         return header
 

@@ -1,4 +1,4 @@
-"""Warns in the session's log of code that runs without an error, but loses work or is not durable."""
+"""Points out mistakes in a role's code, mostly those that cause no error, but lose work or are not durable."""
 
 from __future__ import annotations
 
@@ -82,6 +82,16 @@ def report_missing_awaits() -> None:
     warnings.showwarning = show
     # By default only the first session in each process would get the warning.
     warnings.filterwarnings("always", _NEVER_AWAITED, RuntimeWarning, append=True)
+
+
+def remedy(error: BaseException, context: object) -> str:
+    """Suggests the nearest name if a role has asked its context for one that it lacks."""
+    if not (isinstance(error, AttributeError) and context is not None and error.obj is context and error.name):
+        return ""
+    import difflib
+
+    nearest = difflib.get_close_matches(error.name, [name for name in dir(context) if not name.startswith("_")], 1)
+    return f"; did you mean `ctx.{nearest[0]}`?" if nearest else ""
 
 
 def report_unstarted_tasks(run: RoleRun) -> None:

@@ -182,6 +182,14 @@ def test_a_lasting_exception_pauses_and_is_the_cause(solo):
     assert isinstance(caught.value.__cause__, ZeroDivisionError)
 
 
+def test_a_name_that_the_context_lacks_gets_the_nearest_one(solo):
+    async def role(ctx):
+        return ctx.session_id
+
+    with pytest.raises(rekindle.SessionPaused, match=r"no attribute 'session_id'; did you mean `ctx\.session`\?"):
+        run(solo(role, max_restarts=0))
+
+
 def test_the_error_that_began_a_failing_compensation_is_the_cause():
     app = rekindle.App("travel", max_restarts=1)
 
