@@ -221,7 +221,7 @@ export class App {
     const { claimTimeout, keepCheckpoints, takeover, inheritPriority, widen, strategy, ...policies } = ledger;
     // A workflow inherits what it does not set.
     const { onOrphan = parent ? undefined : "pause", onChange, commit = parent ? undefined : "pipelined", ...rest } = policies;
-    rejectUnknown(`app \`${name}\``, rest);
+    rejectUnknown(`${parent ? "workflow" : "app"} \`${name}\``, rest);
     for (const [option, value] of Object.entries({ onOrphan, onChange })) {
       if (value !== undefined && value !== "pause" && value !== "report") {
         throw new AppError(`\`${option}\` must be "pause" or "report", but is ${JSON.stringify(value)}`);

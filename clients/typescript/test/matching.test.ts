@@ -196,7 +196,8 @@ test("an app has safe defaults, explicit options win, and an edition is refused"
   };
   assert.deepEqual(settings({}), ["pause", "pipelined", true]);
   assert.deepEqual(settings({ commit: "sync" }, "report"), ["pause", "sync", false]);
-  assert.throws(() => settings({ edition: 3 } as AppOptions), /has no option `edition`/);
+  assert.throws(() => settings({ edition: 3 } as AppOptions), /app `\w+` has no option `edition`/);
+  assert.throws(() => new App("shop").workflow("order", async () => undefined, { edition: 3 } as never), /workflow `order` has no option/);
   assert.throws(() => settings({ onChange: "stop" as never }), /`onChange` must be/);
 });
 
