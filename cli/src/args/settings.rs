@@ -190,8 +190,11 @@ fn shape(argument: &Arg) -> &'static str {
 }
 
 fn unknown(key: &str, known: &BTreeMap<String, Arg>) -> String {
-    let nearest = known.keys().min_by_key(|known| strsim::levenshtein(key, known)).map_or("", String::as_str);
-    format!("there is no `{key}`\nhint: did you mean `{nearest}`? A key is the name of a flag with `_` for `-`")
+    let distance = |known: &&String| strsim::levenshtein(key, known);
+    match known.keys().min_by_key(distance).filter(|known| distance(known) <= key.len().div_ceil(3)) {
+        Some(nearest) => format!("there is no `{key}`\nhint: did you mean `{nearest}`?"),
+        None => format!("there is no `{key}`\nhint: remove it; a key is the name of a flag with `_` for `-`"),
+    }
 }
 
 /// Says which of the flags stand in the file: whoever reads the error has not written them on the command line.
@@ -261,6 +264,7 @@ mod tests {
         let refused = |text: &str| parsed(text, &[]).expect_err("a bad file");
         let unknown = refused("data_dri = \"/data\"");
         assert!(unknown.contains("no `data_dri`") && unknown.contains("mean `data_dir`"), "{unknown}");
+        assert!(refused("capacity = 4").contains("no `capacity`\nhint: remove it"), "no key resembles it");
         assert!(refused("id = [1, 2]").contains("`id` takes one string or number"));
         assert!(refused("embedded_in = 1").contains("no `embedded_in`"), "hidden flags are not for people");
         let wrong = refused(&NODE.replace("4s", "soon"));
