@@ -101,14 +101,19 @@ def is_alive(pid):
 
 
 def templates(worker, name):
-    """The templates of an app, which are children of its workers' parent."""
+    """Waits until the app has one template. A new worker has the template's command line until it has assumed its own."""
+    return until(lambda: len(found := zygotes(worker, name)) == 1 and found, "a single template")
+
+
+def zygotes(worker, name):
+    """The children of the workers' parent that have a template's command line."""
     children = (it.read_text().split() for it in Path(f"/proc/{worker['same']['parent']}/task").glob("*/children"))
     found = []
     try:
         for pid in (int(pid) for pids in children for pid in pids):
             found += [pid] * Path(f"/proc/{pid}/cmdline").read_text().endswith(f"\0zygote\0{name}.py\0")
     except (FileNotFoundError, ProcessLookupError):
-        return templates(worker, name)
+        return zygotes(worker, name)
     return found
 
 
