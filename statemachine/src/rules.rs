@@ -76,10 +76,14 @@ impl ApplyContext<'_> {
             Command::Signal(signal) => signals::signal(self, signal),
             Command::Send { id, delivery } => signals::send(self, id, delivery),
             Command::Callback { id, name, payload } => signals::call_back(self, id, name, payload),
-            Command::ResumeUndone { id, undone } => undone::resume(self, id, undone, (&<_>::default(), &[])),
-            Command::ResumeRepair(request) => {
-                undone::resume(self, &request.id, &request.undone, (&request.choices, &request.confirmed))
-            }
+            Command::ResumeUndone { id, undone } => undone::resume(self, id, undone, (&<_>::default(), &[]), &[]),
+            Command::ResumeRepair(request) => undone::resume(
+                self,
+                &request.id,
+                &request.undone,
+                (&request.choices, &request.confirmed),
+                &request.undo,
+            ),
             Command::Control { id, action, reason } => control::control(self, id, *action, reason),
             Command::Reshape { id, revision, network } => {
                 let generation = unfinished(self, id)?.generation;

@@ -87,7 +87,7 @@ const FIELDS: &str = "
     AppRecovery time_ms restarted unaffected
     AppRollback time_ms origin cuts unaffected steps messages borrowed
     AppCut role from_position to_position
-    AppAffectedStep role name fate
+    AppAffectedStep role name fate count
     AppRollbackMessage sender receiver label sent_position received_position undone
     AppRewindReply plan created skipped unmatched revision version latest_revision needs_decision newer_version
     AppResolveReply steps

@@ -62,5 +62,6 @@ pub fn step(step: &AffectedStep, roles: &Roles<'_>) -> v1::AppAffectedStep {
         fate: step.fate.name().to_owned(),
         arguments: step.arguments.clone(),
         confirmed: false,
+        count: step.count,
     }
 }

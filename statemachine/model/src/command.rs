@@ -331,6 +331,9 @@ pub struct ResumeRepair {
     /// The names of the effects that stay and may happen twice. From feature level 12 on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub confirmed: Vec<String>,
+    /// The names of the untaken steps that are to be compensated. From feature level 13 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undo: Vec<String>,
 }
 
 /// Marks listed steps of a session as handled.

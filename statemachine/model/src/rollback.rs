@@ -89,6 +89,9 @@ pub struct Rollbacks {
     /// By external role, oldest first. From feature level 12 on.
     #[serde(skip_serializing_if = "is_default")]
     pub imported_answers: BTreeMap<RoleId, VecDeque<ImportedQuestion>>,
+    /// Why the session fails, for its parent's code, if the reason that people read has masks. From feature level 13 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failure: Option<Box<Payload>>,
 }
 
 impl Rollbacks {
@@ -158,8 +161,14 @@ impl Rollbacks {
             let effects = self.of(cut.role);
             let steps = effects.cut((cut, rollback.origin), (&removed, &open), orders);
             execution.clone_into(&mut effects.execution);
-            let affected =
-                |(key, name, fate)| AffectedStep { role: cut.role, key, name, fate, arguments: String::new() };
+            let affected = |(key, name, fate)| AffectedStep {
+                role: cut.role,
+                key,
+                name,
+                fate,
+                arguments: String::new(),
+                count: 0,
+            };
             rollback.steps.extend(steps.into_iter().map(affected));
         }
     }
@@ -167,7 +176,7 @@ impl Rollbacks {
     pub(crate) fn begin_cut(&mut self, origin: Origin) {
         self.count += 1;
         if origin.is_requested() {
-            self.request = None;
+            (self.request, self.failure) = (None, None);
         }
         if origin.is_manual() {
             self.displaced_outputs.clear();
@@ -255,7 +264,9 @@ impl Rollbacks {
         let memos = memos.map(|(key, memo)| key.len() + memo.value.len());
         let retries = self.effects.values().flat_map(|it| it.retries.values()).map(|it| it.call.bytes());
         let supplied = self.effects.values().flat_map(|it| it.supplied.values()).map(|it| it.json.len());
-        calls.chain(memos).chain(retries).chain(supplied).chain(self.values().chain(replies).map(Payload::size)).sum()
+        let unclear = self.effects.values().flat_map(|it| &it.unclear).map(|it| it.bytes());
+        let values = self.values().chain(replies).map(Payload::size);
+        calls.chain(memos).chain(retries).chain(supplied).chain(unclear).chain(values).sum()
     }
 }
 
@@ -420,6 +431,9 @@ pub struct AffectedStep {
     /// The arguments of an orphan, for display.
     #[serde(default, skip_serializing_if = "is_default")]
     pub arguments: String,
+    /// With [`Fate::Unclear`], the number of steps of this name for which it stands. Otherwise 0.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub count: u64,
 }
 
 /// An operator's statement that a listed step is handled.

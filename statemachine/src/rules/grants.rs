@@ -58,7 +58,14 @@ pub(crate) fn list_takeovers(session: &Session, listed: &mut Vec<AffectedStep>) 
             let call = session.past.ledger().and_then(|it| it.effects_of(role)?.calls.get(key));
             let arguments = call.map_or_default(|call| call.shown.clone());
             let name = grant.attempt.name.clone();
-            listed.push(AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments });
+            listed.push(AffectedStep {
+                role,
+                key: key.to_owned(),
+                name,
+                fate: Fate::Uncompensated,
+                arguments,
+                count: 0,
+            });
         }
     }
 }

@@ -21,3 +21,4 @@ pub mod starting;
 pub(crate) mod succession;
 pub mod transfers;
 pub(crate) mod undone;
+mod untaken;

@@ -35,7 +35,14 @@ pub(super) fn apply(session: &mut Session, role: RoleId, note: &StopNote) {
             // A loop or a replay repeats the note.
             if !rollbacks.reports.iter().any(|it| (it.role, it.fate) == (role, fate) && it.name == *name) {
                 let arguments = error.clone().unwrap_or_default();
-                rollbacks.list(AffectedStep { role, key: String::new(), name: name.clone(), fate, arguments });
+                rollbacks.list(AffectedStep {
+                    role,
+                    key: String::new(),
+                    name: name.clone(),
+                    fate,
+                    arguments,
+                    count: 0,
+                });
             }
         }
     }

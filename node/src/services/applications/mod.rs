@@ -350,7 +350,8 @@ impl v1::applications_server::Applications for AppsService {
         let (caller, request) = self.admission.admit(request).await?;
         let (request_id, action) = (request::request_id(&request.request_id)?, request.action());
         let mut reply = v1::AppControlReply::default();
-        let has_choices = [&request.keep, &request.ask_again, &request.confirm].iter().any(|it| !it.is_empty());
+        let has_choices =
+            [&request.keep, &request.undo, &request.ask_again, &request.confirm].iter().any(|it| !it.is_empty());
         if action == v1::AppAction::ResumeRepair || has_choices {
             self.commit(&caller, Some(request_id), repairs::resume(request)?).await?;
             return Ok(Response::new(reply));

@@ -177,6 +177,12 @@ pub enum Feature {
     TypedNotices,
     /// An agent that refuses a rewind or a repair sends its reason with the refusal.
     RefusalReasons,
+    /// A failed attempt is lost, refused or unclear. An unclear step is listed, and only a lost one is settled.
+    Grades,
+    /// After a pause for results that no code has taken, a resume has to keep or undo each step by name.
+    UntakenChoices,
+    /// A parent gets the error of its child without masks, and a timeline omits the input of a child that holds a credential.
+    ExactErrors,
 }
 
 impl Feature {
@@ -248,7 +254,11 @@ impl Feature {
             | Feature::Releases
             | Feature::ClientSchedules
             | Feature::UntakenResults => Level(12),
-            Feature::TypedNotices | Feature::RefusalReasons => Level(13),
+            Feature::TypedNotices
+            | Feature::RefusalReasons
+            | Feature::Grades
+            | Feature::UntakenChoices
+            | Feature::ExactErrors => Level(13),
         }
     }
 }

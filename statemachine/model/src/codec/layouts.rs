@@ -163,8 +163,14 @@ impl<'de> Deserialize<'de> for Workflow {
 type Uses = fn(&Command) -> bool;
 
 /// The features of level 13 that a command can need. They are tested before those of lower levels.
-const LEVEL_13: &[(Feature, Uses)] =
-    &[(Feature::RefusalReasons, |command| command.reports_change(|change| matches!(change, Change::Refused { .. })))];
+const LEVEL_13: &[(Feature, Uses)] = &[
+    (Feature::RefusalReasons, |command| command.reports_change(|change| matches!(change, Change::Refused { .. }))),
+    (Feature::Grades, Command::uses_grades),
+    (Feature::UntakenChoices, |command| matches!(command, Command::ResumeRepair(request) if !request.undo.is_empty())),
+    (Feature::ExactErrors, |command| {
+        command.reports_change(|change| matches!(change, Change::Ledger(Decision::Failure(_))))
+    }),
+];
 
 /// The same for level 12.
 const LEVEL_12: &[(Feature, Uses)] = &[
@@ -199,6 +205,17 @@ impl Command {
     fn reports_change(&self, matches: fn(&Change) -> bool) -> bool {
         let is_such = |record: &Record| matches!(record, Record::Rollback(change) if matches(change));
         matches!(self, Command::Report(report) if report.records.iter().any(is_such))
+    }
+
+    fn uses_grades(&self) -> bool {
+        match self {
+            Command::Restore(restore) => restore.saved.rollbacks.as_ref().is_some_and(|it| it.uses_grades()),
+            command => command.reports_change(|change| match change {
+                Change::Call { call, .. } => call.uses_grades(),
+                Change::Ledger(decision) => decision.uses_grades(),
+                _ => false,
+            }),
+        }
     }
 
     fn uses_widening(&self) -> bool {

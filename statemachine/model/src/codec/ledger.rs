@@ -12,7 +12,7 @@ use crate::encoding::is_default;
 use crate::interactions::effects::{Call, Consent, Detail, Displaced, Effects, Form, Moment, Settlement, StepDetail};
 use crate::interactions::ledger::{
     Deadline, Disposition, Doubt, Draws, Heartbeat, Holdings, KeyOffer, Kind, Precedence, Predecessors, RepairState,
-    Replays, Standing, Supplied, Untaken,
+    Replays, Standing, Supplied, UnclearSteps, Untaken,
 };
 use crate::interactions::signature::Signature;
 use crate::journal::{Checkpoint, StepOutcome};
@@ -49,6 +49,8 @@ struct StoredEffects {
     supplied: BTreeMap<String, Supplied>,
     #[serde(skip_serializing_if = "is_default")]
     untaken: BTreeMap<String, Untaken>,
+    #[serde(skip_serializing_if = "is_default")]
+    unclear: Option<Box<UnclearSteps>>,
 }
 
 impl Serialize for Effects {

@@ -143,12 +143,15 @@ pub enum Form {
 /// The agent's conclusion about the attempts of a step. A number is that of the last attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Doubt {
-    /// It has only raised errors, and waits for a retry. That counts only if a cut or a stop abandons the step.
+    /// It has only raised errors, and a retry is due or running. That counts only if a cut or a stop abandons the step.
     Raised(u32),
     /// An attempt has timed out, was interrupted, or has returned something that cannot be stored.
     Unknown(u32),
     /// A detached leftover stands for whatever it has done.
     Detached,
+    /// It is not in doubt, because each attempt was refused or is [unclear](super::ledger::UnclearSteps). A retry or an equal call
+    /// may follow under its key. From feature level 13 on.
+    Failed(u32),
 }
 
 /// The numbers of a session's rollbacks and of a role's messages so far.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub use super::call::{Call, Detail, Form, Moment, Settlement, StepDetail};
 use super::ledger::{
     Class, Deadline, Disposition, Doubt, Draws, Holdings, Kind, Predecessors, RepairState, Replays, Standing, Supplied,
-    Untaken,
+    UnclearSteps, Untaken,
 };
 use crate::journal::{Attempt, Checkpoint, Event, StepOutcome, Verdict};
 use crate::limits;
@@ -51,6 +51,7 @@ pub struct Effects {
     pub supplied: BTreeMap<String, Supplied>,
     /// The reversible steps whose results no code has taken, by key.
     pub untaken: BTreeMap<String, Untaken>,
+    pub(crate) unclear: Option<Box<UnclearSteps>>,
 }
 
 impl Effects {
@@ -329,6 +330,8 @@ pub enum Fate {
     Undecided,
     /// The trial of a repair has found that an equal call keeps it.
     Unchanged,
+    /// It has failed with an error that shows neither a refusal nor a lost reply. From feature level 13 on.
+    Unclear,
 }
 
 impl Fate {
@@ -354,6 +357,7 @@ impl Fate {
             Fate::Answered => "answered",
             Fate::Undecided => "undecided",
             Fate::Unchanged => "unchanged",
+            Fate::Unclear => "unclear",
         }
     }
 }

@@ -28,6 +28,8 @@ mod rewinds;
 mod spent;
 mod standing;
 mod terms;
+mod unclear;
+mod unclear_steps;
 mod untaken;
 mod untaken_step;
 mod urls;
@@ -47,6 +49,7 @@ pub use self::replays::{Dispute, Memo, ReplayNote, Replays};
 pub use self::standing::Standing;
 use self::standing::Transition;
 pub use self::terms::{Disposition, RepairState, Supplied, Supply, Terms, Validity};
+pub use self::unclear_steps::{UnclearStep, UnclearSteps};
 pub use self::untaken_step::{Untaken, UntakenNote, UntakenState};
 pub use super::call::{Doubt, Heartbeat, Kind, interaction_id, round_of, split_id};
 use super::effects::Displaced;
@@ -54,6 +57,7 @@ pub use super::timers::Deadline;
 use crate::ids::SessionId;
 use crate::interactions::effects::Call;
 use crate::journal::Checkpoint;
+use crate::values::payload::Payload;
 
 /// The suffix of the key under which a role waits for the start of a child.
 pub const STARTED_KEY: &str = "/started";
@@ -125,13 +129,19 @@ pub enum Decision {
     Offer { role: RoleId, key: String, offer: Option<KeyOffer> },
     /// About the step with this key. From feature level 12 on.
     Untaken { role: RoleId, key: String, note: UntakenNote },
+    /// The step with this [`Call::id`] has become unclear, or without `step` has ceased to be. From feature level 13 on.
+    Unclear { role: RoleId, id: String, step: Option<Box<UnclearStep>> },
+    /// Sets [`Rollbacks::failure`](crate::rollback::Rollbacks::failure). From feature level 13 on.
+    Failure(Box<Payload>),
 }
 
 impl Decision {
     /// The roles that it names.
     pub fn roles(&self) -> Vec<RoleId> {
         match self {
-            Decision::Pivot | Decision::Stop | Decision::Conclude | Decision::ChangedUrls(_) => Vec::new(),
+            Decision::Pivot | Decision::Stop | Decision::Conclude | Decision::ChangedUrls(_) | Decision::Failure(_) => {
+                Vec::new()
+            }
             Decision::StopRoles(roles) => roles.clone(),
             Decision::Claim { role, leftover, .. } => vec![*role, leftover.0],
             Decision::Accept(leftovers) | Decision::Outdate(leftovers) => {
@@ -149,9 +159,23 @@ impl Decision {
             | Decision::Heartbeat { role, .. }
             | Decision::Offer { role, .. }
             | Decision::Untaken { role, .. }
+            | Decision::Unclear { role, .. }
             | Decision::Replay { role, .. }
             | Decision::Assess { role, .. }
             | Decision::Return { role, .. } => vec![*role],
+        }
+    }
+
+    /// Whether it needs `Feature::Grades`.
+    pub(crate) fn uses_grades(&self) -> bool {
+        match self {
+            Decision::Assess { note: DoubtNote::Call { doubt, .. } | DoubtNote::Leftover { doubt, .. }, .. } => {
+                matches!(doubt, Some(Doubt::Failed(_)))
+            }
+            Decision::Offer { offer, .. } | Decision::Assess { note: DoubtNote::Offer { offer, .. }, .. } => {
+                offer.is_some_and(|offer| offer.guard == Guard::Crash)
+            }
+            decision => matches!(decision, Decision::Unclear { .. }),
         }
     }
 
@@ -169,10 +193,12 @@ impl Decision {
             | Decision::Receipt { key, .. }
             | Decision::Offer { key, .. }
             | Decision::Untaken { key, .. } => key.len(),
+            Decision::Unclear { id, step, .. } => id.len() + step.as_deref().map_or(0, UnclearStep::bytes),
             Decision::Heartbeat { key, json, .. } => key.len() + json.len(),
             Decision::Sweep { kept: names, .. } | Decision::ChangedUrls(names) => names.iter().map(String::len).sum(),
             Decision::Replay { note, .. } => note.bytes(),
             Decision::Assess { note, .. } => note.bytes(),
+            Decision::Failure(reason) => reason.size(),
             Decision::Return { checkpoint, .. } => checkpoint.state.size(),
             Decision::Doubt(_)
             | Decision::Conclude

@@ -285,7 +285,14 @@ impl Signal {
     pub fn as_answer(&self, fate: Fate) -> AffectedStep {
         let is_shown = !self.label.starts_with(CALLBACK_PREFIX);
         let arguments = if is_shown { preview(&self.payload, SHOWN_BYTES) } else { String::new() };
-        AffectedStep { role: self.role, key: self.number.to_string(), name: self.name().to_owned(), fate, arguments }
+        AffectedStep {
+            role: self.role,
+            key: self.number.to_string(),
+            name: self.name().to_owned(),
+            fate,
+            arguments,
+            count: 0,
+        }
     }
 
     /// An answer with a subject counts only for an equal one, so it needs no decision.
@@ -302,5 +309,5 @@ fn needs_decision(signal: &Signal, callbacks: &[Callback<'_>]) -> bool {
 
 pub fn url_entry(url: &Url) -> AffectedStep {
     let (name, fate) = (CALLBACK_LABEL.to_owned(), Fate::Undecided);
-    AffectedStep { role: url.role, key: String::new(), name, fate, arguments: String::new() }
+    AffectedStep { role: url.role, key: String::new(), name, fate, arguments: String::new(), count: 0 }
 }

@@ -57,7 +57,7 @@ impl Rollbacks {
         let lasting = unconfirmed.filter_map(|(role, id, it)| {
             let fate = it.corrected_fate(self.edition_rules(role).keeps_failed_keys)?;
             let (key, name) = (it.key.clone(), it.call.listed_name().to_owned());
-            let step = AffectedStep { role, key, name, fate, arguments: String::new() };
+            let step = AffectedStep { role, key, name, fate, arguments: String::new(), count: 0 };
             matches!(fate, Fate::Irreversible | Fate::Uncompensated).then(|| ((role, id.clone()), step))
         });
         lasting.collect()

@@ -69,6 +69,7 @@ impl Preview<'_> {
             name: OUTPUT.to_owned(),
             fate: Fate::Emitted,
             arguments: String::new(),
+            count: 0,
         };
         cuts.iter().filter(|cut| self.past(cut).contains(&Event::Output)).map(entry).collect()
     }

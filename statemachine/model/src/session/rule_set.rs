@@ -28,12 +28,14 @@ pub struct Rules {
     pub shown_values: bool,
     pub known_requests: bool,
     pub inheritance: bool,
-    pub kept_keys: bool,
     pub several_limits: bool,
     pub untaken_results: bool,
     pub explicit_choices: bool,
     pub absent_roles: bool,
     pub refusal_reasons: bool,
+    pub grades: bool,
+    pub untaken_choices: bool,
+    pub exact_errors: bool,
 }
 
 impl Rules {
@@ -53,12 +55,14 @@ impl Rules {
             shown_values: level.has(Feature::ShownValues),
             known_requests: level.has(Feature::KnownRequests),
             inheritance: level.has(Feature::Inheritance),
-            kept_keys: level.has(Feature::KeptKeys),
             several_limits: level.has(Feature::SeveralLimits),
             untaken_results: level.has(Feature::UntakenResults),
             explicit_choices: level.has(Feature::ExplicitChoices),
             absent_roles: level.has(Feature::AbsentRoles),
             refusal_reasons: level.has(Feature::RefusalReasons),
+            grades: level.has(Feature::Grades),
+            untaken_choices: level.has(Feature::UntakenChoices),
+            exact_errors: level.has(Feature::ExactErrors),
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::journal::{Attempt, Verdict};
 use crate::limits;
 use crate::session::lifecycle::Status;
 use crate::values::blobs::REFERENCE;
-use crate::values::payload::{JSON, Payload, read_bytes};
+use crate::values::payload::{CREDENTIAL, JSON, Payload, read_bytes};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
@@ -218,6 +218,9 @@ fn take_entry(encoded: &mut &[u8]) -> Option<Entry> {
 
 /// The start of a JSON or text value in at most `limit` bytes, and the type and size of any other.
 pub fn preview(Payload { content_type, data }: &Payload, limit: usize) -> String {
+    if content_type.contains(CREDENTIAL) {
+        return "<a value with a credential>".to_owned();
+    }
     // Strip the parameters, which the content type has if an outcome describes its compensation.
     let content_type = content_type.split(';').next().unwrap_or_default();
     if content_type.is_empty() {

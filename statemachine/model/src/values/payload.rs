@@ -15,6 +15,18 @@ pub const HIDDEN: &str = "application/vnd.rekindle.hidden";
 /// The placeholder that it gets for a text.
 pub const HIDDEN_TEXT: &str = "[hidden]";
 
+/// A parameter of a content type: the value begins with a credential of its worker, so no preview shows it.
+pub const CREDENTIAL: &str = ";credential";
+/// A parameter of a content type: asterisks stand for declared secrets in the value, and the rest of the parameter says for which.
+pub const SECRETS: &str = ";secrets=";
+
+/// Splits the parameter [`SECRETS`] off a content type. Returns the rest, and the parameter's value.
+pub fn split_secrets(content_type: &str) -> Option<(String, &str)> {
+    let (before, rest) = content_type.split_once(SECRETS)?;
+    let (value, after) = rest.split_at(rest.find(';').unwrap_or(rest.len()));
+    Some((format!("{before}{after}"), value))
+}
+
 /// Whether a content type is JSON. Its parameters tell the SDK that wrote them what JSON cannot say, such as the zones of times.
 pub fn is_json(content_type: &str) -> bool {
     content_type.split(';').next() == Some(JSON)

@@ -11,7 +11,7 @@ use rekindle_state::tables::unfinished_in;
 
 use super::scheduling::{cancel, finish, lift_pause};
 use super::{holds, reshaping};
-use crate::rules::context::ApplyContext;
+use crate::rules::context::{ApplyContext, unfinished};
 use crate::rules::flow::remnants;
 use crate::rules::supervision::journals::retract;
 use crate::rules::supervision::late_answers;
@@ -50,6 +50,9 @@ pub(crate) fn control(
             holds::follow_resume(context, generation);
         }
         Action::Resume | Action::ResumeWithRollback | Action::ResumeWithChanges => {
+            let session = unfinished(context, id)?;
+            let network = session.network(context.state.spec_of(session));
+            super::untaken::find_kept((session, network), &[], &[], context.level)?;
             late_answers::decide(context, id, (&Choices::default(), &[]), &[])?;
             context.change(generation, |session, _, effects| {
                 if action == Action::ResumeWithRollback {

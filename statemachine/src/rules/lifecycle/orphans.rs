@@ -1,5 +1,5 @@
-//! Lists as orphaned steps the effects that a finishing session leaves behind: calls that were rolled back but not compensated, and steps
-//! with an unknown outcome.
+//! Lists as orphaned steps the effects that a finishing session leaves behind: calls that were rolled back but not compensated, steps
+//! with an unknown outcome, and unclear ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,11 +31,14 @@ pub(super) fn report(context: &mut ApplyContext<'_>, session: &Session, summary:
     grants::list_takeovers(session, &mut added);
     // These are listed already, but could still be claimed or compensated.
     let count = added.len() + session.past.ledger().into_iter().flat_map(Rollbacks::unreceived).count();
+    let unclear: Vec<AffectedStep> = session.past.ledger().into_iter().flat_map(|it| it.unclear(true)).collect();
+    let earlier = details.orphaned.extract_if(.., |step| step.fate == Fate::Unclear).count();
+    let count = count + unclear.len().saturating_sub(earlier);
     if count > 0 {
         let measurement = Measurement::Orphans(count as u64);
         context.effects.push(Effect::Measured { app: summary.app.clone(), measurement });
     }
-    details.orphaned.extend(added);
+    details.orphaned.extend(added.into_iter().chain(unclear));
     summary.orphans = open_steps(details.orphaned.iter().cloned(), &summary.resolutions).len() as u64;
 }
 
@@ -55,7 +58,10 @@ fn in_doubt(session: &Session, was_stopped: bool) -> Vec<AffectedStep> {
                 None => String::new(),
             };
             let name = attempt.name.clone();
-            own.insert(key, AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments });
+            own.insert(
+                key,
+                AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments, count: 0 },
+            );
         }
         steps.extend(own.into_values());
     }

@@ -78,6 +78,7 @@ pub(super) fn renumbered(session: &Session, old: &Network, new: &Network) -> Res
             reports: _,
             resolutions: _,
             answers: _,
+            failure: _,
             is_rehearsal: _,
             imported_answers: _,
             discrepancies: _,

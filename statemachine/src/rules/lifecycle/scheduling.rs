@@ -207,6 +207,8 @@ pub(super) fn finish_as(
         summary.versions.clear();
     }
     summary.id = new_id.unwrap_or(summary.id);
+    let failure =
+        session.past.ledger().filter(|_| status == Status::Failed).and_then(|it| it.failure.as_deref().cloned());
     orphans::report(context, session, &mut summary, &mut details);
     let expires = EntryTime(context.now.0.saturating_add(revision.spec.keep_ms));
     let journal_bytes: usize = session.past.roles.iter().map(|role| role.journal.bytes()).sum();
@@ -225,7 +227,7 @@ pub(super) fn finish_as(
     context.effects.push(Effect::Changed(generation));
     then(context);
     session.revisions().into_iter().flatten().for_each(|id| revisions::collect(context, id));
-    let (id, reason, result) = (summary.id, summary.reason, details.result.unwrap_or_default());
+    let (id, reason, result) = (summary.id, summary.reason, details.result.or(failure).unwrap_or_default());
     children::finished(context, session, ChildOutcome { id, status, reason, result });
 }
 

@@ -4,7 +4,7 @@
 use rekindle_model::command::Action;
 use rekindle_model::ids::SessionId;
 use rekindle_model::interactions::effects::{Consent, Displaced};
-use rekindle_model::interactions::ledger::{Choices, Class, LeftoverId, Standing, UntakenState};
+use rekindle_model::interactions::ledger::{Choices, Class, LeftoverId, Standing};
 use rekindle_model::limits;
 use rekindle_model::printable::excerpt;
 use rekindle_model::reply::{Refusal, Reply};
@@ -12,10 +12,10 @@ use rekindle_model::rollback::Rollbacks;
 use rekindle_model::session::Session;
 use rekindle_model::session::rule_set::CutRules;
 use rekindle_model::values::payload::truncated;
-use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 
 use super::control::control;
+use super::untaken;
 use crate::rules::context::{ApplyContext, unfinished};
 use crate::rules::flow::remnants;
 use crate::rules::supervision::{late_answers, withdrawals};
@@ -25,6 +25,7 @@ pub(crate) fn resume(
     id: &SessionId,
     undone: &[String],
     (choices, confirmed): (&Choices, &[String]),
+    undo: &[String],
 ) -> Result<Reply, Refusal> {
     let session = unfinished(context, id)?;
     // An agent that still has the session could let a request claim them.
@@ -34,7 +35,7 @@ pub(crate) fn resume(
     remnants::check_vacated(context, session)?;
     let network = session.network(context.state.spec_of(session));
     let leftovers = undone.iter().map(|name| find(session, network, name)).collect::<Result<Vec<_>, _>>()?;
-    let kept = find_kept(session, network, choices)?;
+    let kept = untaken::find_kept((session, network), &choices.kept, undo, context.level)?;
     let (generation, now) = (session.generation, context.now);
     late_answers::decide(context, id, (choices, confirmed), &leftovers)?;
     context.change(generation, |session, _, _| {
@@ -42,6 +43,7 @@ pub(crate) fn resume(
             session.log_line(*role, "info", format!("an operator has kept {call}"), now);
             session.rollbacks_mut().keep_untaken(*role, key);
         }
+        session.past.ledger_mut().into_iter().for_each(Rollbacks::give_up_untaken);
         for id in &leftovers {
             let Some(call) = session.rollbacks_mut().leftover(id).map(|it| it.call.describe()) else { continue };
             session.log_line(id.0, "info", format!("an operator has undone {call}"), now);
@@ -50,31 +52,6 @@ pub(crate) fn resume(
         }
     })?;
     control(context, id, Action::Resume, "")
-}
-
-/// The role, key and description of each untaken step that the operator keeps. A name selects all such steps, and `ROLE:KEY` one.
-fn find_kept(
-    session: &Session,
-    network: &Network,
-    choices: &Choices,
-) -> Result<Vec<(RoleId, String, String)>, Refusal> {
-    let untaken = session.past.ledger().into_iter().flat_map(Rollbacks::untaken);
-    let shown: Vec<_> = untaken.filter(|(.., step)| step.state == UntakenState::Shown).collect();
-    let mut kept = Vec::new();
-    for name in choices.kept.iter().filter(|_| !shown.is_empty()) {
-        let before = kept.len();
-        for (role, key, step) in &shown {
-            if step.call.name == *name || format!("{}:{key}", network.role_name(*role)) == *name {
-                kept.push((*role, (*key).clone(), step.call.describe()));
-            }
-        }
-        if kept.len() == before {
-            let name = excerpt(name, limits::NAME_BYTES);
-            let hint = "give a step's name, or the `ROLE:KEY` that the pause shows in brackets";
-            return Err(Refusal::Invalid(format!("`{name}` names no step of this pause\nhint: {hint}")));
-        }
-    }
-    Ok(kept)
 }
 
 /// The leftover with this name, or with this `ROLE:ID`.

@@ -32,6 +32,7 @@ pub(crate) fn withdraw(session: &mut Session, withdrawn: Vec<Withdrawn>, rules: 
                         name,
                         fate: Fate::Uncompensated,
                         arguments: String::new(),
+                        count: 0,
                     });
                 }
                 if rules.withdraws_urls {

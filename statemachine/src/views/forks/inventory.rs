@@ -66,7 +66,14 @@ impl Item {
     pub(super) fn repetition(&self) -> AffectedStep {
         let stays = self.is_in_doubt || (self.has_lasting_effect() && !self.is_plain);
         let fate = if stays { Fate::Uncompensated } else { Fate::Repeated };
-        AffectedStep { role: self.role, key: self.key.clone(), name: self.name.clone(), fate, arguments: String::new() }
+        AffectedStep {
+            role: self.role,
+            key: self.key.clone(),
+            name: self.name.clone(),
+            fate,
+            arguments: String::new(),
+            count: 0,
+        }
     }
 }
 
@@ -192,6 +199,7 @@ pub(super) fn revocable_checkpoints(saved: &Saved, relatives: &Relatives) -> imp
         name: String::new(),
         fate: Fate::Kept,
         arguments: String::new(),
+        count: 0,
     })
 }
 

@@ -169,7 +169,7 @@ pub(super) fn check_targets(
     }))
 }
 
-/// The command of a resume that has `keep`, `ask_again` or `confirm`.
+/// The command of a resume that has `keep`, `undo`, `ask_again` or `confirm`.
 pub(crate) fn resume(request: v1::AppControlRequest) -> Result<Command, RequestError> {
     let is_resume = matches!(request.action(), v1::AppAction::Resume | v1::AppAction::ResumeRepair);
     let v1::AppControlRequest {
@@ -178,17 +178,27 @@ pub(crate) fn resume(request: v1::AppControlRequest) -> Result<Command, RequestE
         keep: kept,
         ask_again: asked_again,
         confirm: confirmed,
+        undo,
         rollback,
         accept_changes,
         ..
     } = request;
     let problem = if !is_resume || rollback || accept_changes {
-        "`keep`, `ask_again` and `confirm` apply only to `resume`, without `accept_changes` or `rollback`".to_owned()
-    } else if kept.iter().chain(&asked_again).chain(&confirmed).map(|it| it.len() + 1).sum::<usize>() > SUPPLIED_BYTES {
+        "`keep`, `undo`, `ask_again` and `confirm` apply only to `resume`, without `accept_changes` or `rollback`"
+            .to_owned()
+    } else if [&kept, &asked_again, &confirmed, &undo].into_iter().flatten().map(|it| it.len() + 1).sum::<usize>()
+        > SUPPLIED_BYTES
+    {
         format!("the names exceed {} KiB", SUPPLIED_BYTES >> 10)
     } else {
         let choices = Choices { kept, asked_again };
-        return Ok(Command::ResumeRepair(Box::new(ResumeRepair { id: SessionId(id), undone, choices, confirmed })));
+        return Ok(Command::ResumeRepair(Box::new(ResumeRepair {
+            id: SessionId(id),
+            undone,
+            choices,
+            confirmed,
+            undo,
+        })));
     };
     Err(RequestError::invalid(problem))
 }

@@ -104,6 +104,14 @@ impl Rollbacks {
                 self.note_untaken(*role, key, *note);
                 Vec::new()
             }
+            Decision::Unclear { role, id, step } => {
+                self.of(*role).note_unclear(id, step.as_deref());
+                Vec::new()
+            }
+            Decision::Failure(reason) => {
+                self.failure = Some(reason.clone());
+                Vec::new()
+            }
             Decision::Sweep { .. } => Vec::new(),
             Decision::Replay { role, note } => {
                 self.note_replay(*role, note.clone());
@@ -151,7 +159,11 @@ impl Rollbacks {
     /// Those in the journals, and those that cuts and checkpoints have left.
     pub(super) fn all_calls(&self) -> impl Iterator<Item = &Call> {
         let displaced = self.leftovers().map(|(.., it)| it).chain(self.retries().map(|(_, it)| it));
-        let doubted = self.effects.values().flat_map(|it| it.doubted().chain(it.listed_doubts())).map(|(_, call)| call);
+        let doubted = self
+            .effects
+            .values()
+            .flat_map(|it| it.passed_doubts.iter().chain(it.listed_doubts()))
+            .map(|(_, call)| call);
         self.calls().chain(displaced.map(|it| &it.call)).chain(doubted)
     }
 
@@ -209,7 +221,9 @@ impl Rollbacks {
         self.pass_receipts(role, &passed);
         self.pass_doubts(role, passed);
         self.pass_rewinds(role, round);
-        expired.iter().filter_map(|id| self.withdraw(id)).collect()
+        let withdrawn = expired.iter().filter_map(|id| self.withdraw(id)).collect();
+        self.pass_unclear(role);
+        withdrawn
     }
 
     /// The predecessors of the effects that stay: the irreversible leftovers, the kept ones, and those that are claimed.

@@ -211,6 +211,7 @@ impl Rollbacks {
                     .or(it.booked_fate())
                     .unwrap_or(fate),
                 arguments: String::new(),
+                count: 0,
             }
         };
         steps.into_iter().map(affected).collect()

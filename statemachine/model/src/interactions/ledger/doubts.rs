@@ -15,7 +15,7 @@
 
 use rekindle_protocol::image::RoleId;
 
-use super::{Doubt, DoubtNote, LeftoverId, Precedence, Standing, Transition};
+use super::{Doubt, DoubtNote, Guard, LeftoverId, Precedence, Standing, Transition};
 use crate::interactions::effects::{Call, Displaced, Effects, Fate};
 use crate::journal::Verdict;
 use crate::limits;
@@ -36,8 +36,17 @@ impl Call {
     pub fn doubted_attempt(&self) -> Option<u32> {
         match self.doubt? {
             Doubt::Raised(number) | Doubt::Unknown(number) => Some(number),
-            Doubt::Detached => None,
+            Doubt::Detached | Doubt::Failed(_) => None,
         }
+    }
+
+    /// The number of its last attempt, if it has not succeeded and may run again under its key.
+    pub fn failed_attempt(&self) -> Option<u32> {
+        if let Some(Doubt::Failed(number)) = self.doubt { Some(number) } else { self.doubted_attempt() }
+    }
+
+    pub(crate) fn uses_grades(&self) -> bool {
+        matches!(self.doubt, Some(Doubt::Failed(_))) || self.offer.is_some_and(|offer| offer.guard == Guard::Crash)
     }
 
     pub fn is_unknown(&self) -> bool {
@@ -57,7 +66,7 @@ impl Call {
 
     pub fn as_uncompensated(&self, role: RoleId, key: &str) -> AffectedStep {
         let (name, arguments) = (self.name.clone(), self.shown.clone());
-        AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments }
+        AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments, count: 0 }
     }
 }
 
@@ -104,6 +113,7 @@ impl Effects {
         self.retries.clear();
         self.supplied.clear();
         self.untaken.clear();
+        self.unclear = None;
         for call in self.calls.values_mut() {
             call.doubt = call.doubt.and(Some(Doubt::Detached));
             call.is_unreceived = false;
@@ -166,12 +176,17 @@ impl Rollbacks {
     }
 
     fn lists_passed_doubt(&self, role: RoleId, call: &Call) -> bool {
-        !call.has_compensation() || self.edition_rules(role).lists_passed_doubts
+        call.is_unknown() && (!call.has_compensation() || self.edition_rules(role).lists_passed_doubts)
     }
 
     /// Keeps the steps in doubt among the calls that a checkpoint deletes. One that can be neither compensated nor continued is reported at once.
     pub(super) fn pass_doubts(&mut self, role: RoleId, passed: Vec<(String, Box<Call>)>) {
-        for (key, call) in passed.into_iter().filter(|(_, call)| call.is_unknown() && !call.is_reported) {
+        let (doubted, others): (Vec<_>, Vec<_>) = passed.into_iter().partition(|(_, call)| call.is_unknown());
+        // The key of a step that has failed to connect lasts until the next checkpoint that passes a call, and takes no doubt's place.
+        if !(doubted.is_empty() && others.is_empty()) {
+            self.of(role).passed_doubts.retain(|_, call| !call.keeps_unsent_key());
+        }
+        for (key, call) in doubted.into_iter().filter(|(_, call)| !call.is_reported) {
             let is_listed = self.lists_passed_doubt(role, &call);
             let is_wanted = call.has_compensation() || call.offer.is_some();
             if is_wanted {
@@ -185,6 +200,10 @@ impl Rollbacks {
                 self.list(call.as_uncompensated(role, &key));
             }
         }
+        let kept = &mut self.of(role).passed_doubts;
+        let room = limits::PASSED_DOUBTS.saturating_sub(kept.len());
+        let unsent = others.into_iter().filter(|(_, call)| call.keeps_unsent_key());
+        kept.extend(unsent.take(room).map(|(key, call)| (key, *call)));
     }
 
     /// Frees a place if all are taken. The oldest step without a compensation then only keeps its report.

@@ -30,6 +30,8 @@ pub enum Guard {
     Lookup,
     /// It is declared idempotent, and has not read the key.
     Idempotence,
-    /// A crash has hidden whether it reads the key, so it stays listed.
+    /// An interruption has hidden whether it reads the key, so it stays listed.
     Unknown,
+    /// Likewise, but its role has not asked for the interruption, so an equal call pauses the session. From feature level 13 on.
+    Crash,
 }

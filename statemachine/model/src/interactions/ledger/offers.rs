@@ -3,9 +3,12 @@
 //! The later call takes the step's [id](Call::id) and its doubt, so that one effect has one record. It applies from feature level 12 on.
 //!
 //! A step offers its key once it has no attempt left. A step with a lookup is looked up first. A step that is not
-//! idempotent, has no lookup and has not read its key makes no offer, and stays listed. If a crash hides whether it
-//! reads the key, it passes the key on and stays listed. If a call may or may not be equal, and the step reads its key
-//! or has a lookup, the session pauses.
+//! idempotent, has no lookup and has not read its key makes no offer, and stays listed. If an interruption hides whether it
+//! reads the key, it passes the key on and stays listed; after a crash, an operator has to agree first. If a call may or may not be
+//! equal, and the step reads its key or has a lookup, the session pauses.
+//!
+//! An idempotent step that has failed to connect offers its key too, although it is not in doubt: its library may have lost the reply
+//! to an earlier request, and no provider has stored a failure under that key.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +32,11 @@ impl Call {
         self.is_unknown() && self.offer.is_some_and(|offer| offer.guard == Guard::Lookup)
     }
 
+    /// Whether it offers its key only because it has failed to connect.
+    pub fn keeps_unsent_key(&self) -> bool {
+        matches!(self.doubt, Some(Doubt::Failed(_))) && self.offer.is_some()
+    }
+
     fn pass_key_on(&mut self) {
         self.offer = self.offer.map(|offer| KeyOffer { state: OfferState::Taken, ..offer });
         (self.doubt, self.origin) = (Some(Doubt::Detached), None);
@@ -42,8 +50,15 @@ impl Effects {
     pub fn offered(&self, key: &str) -> Option<(&Call, KeyOffer)> {
         let is_open = |offer: KeyOffer| matches!(offer.state, OfferState::Open | OfferState::Disputed);
         let current = || self.call(key).filter(|call| call.offer.is_some_and(is_open));
-        let call = self.passed_doubts.get(key).or_else(current).filter(|call| call.is_unknown())?;
+        let call =
+            self.passed_doubts.get(key).or_else(current).filter(|it| it.is_unknown() || it.keeps_unsent_key())?;
         Some((call, call.offer?))
+    }
+
+    /// The steps that have an offer and that no cut has displaced, by key.
+    pub fn offering(&self) -> impl Iterator<Item = (&String, &Call)> {
+        let calls = self.passed_doubts.iter().chain(self.calls());
+        calls.filter(|(_, call)| call.offer.is_some() && call.failed_attempt().is_some())
     }
 
     pub(super) fn note_offer(&mut self, key: &str, offer: Option<KeyOffer>) {
@@ -54,7 +69,11 @@ impl Effects {
 
     pub(crate) fn withdraw_disputed_offers(&mut self) {
         for call in self.calls.values_mut().map(Box::as_mut).chain(self.passed_doubts.values_mut()) {
-            call.offer.take_if(|offer| offer.state == OfferState::Disputed);
+            let disputed = call.offer.take_if(|offer| offer.state == OfferState::Disputed);
+            // That call was certainly equal, so the key is its best protection.
+            if let Some(offer) = disputed.filter(|offer| offer.guard == Guard::Crash) {
+                call.offer = Some(KeyOffer { state: OfferState::Open, guard: Guard::Unknown, ..offer });
+            }
         }
     }
 

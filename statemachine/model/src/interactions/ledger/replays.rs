@@ -119,7 +119,14 @@ impl Rollbacks {
             }
             ReplayNote::Dispute(dispute) => self.replays_mut(role).dispute = Some(dispute),
             ReplayNote::Changed { key, name, description } if self.reports.len() < limits::DISPLACED_CALLS => {
-                self.reports.push(AffectedStep { role, key, name, fate: Fate::Changed, arguments: description });
+                self.reports.push(AffectedStep {
+                    role,
+                    key,
+                    name,
+                    fate: Fate::Changed,
+                    arguments: description,
+                    count: 0,
+                });
                 self.discrepancies += 1;
             }
             ReplayNote::Changed { .. } => {}

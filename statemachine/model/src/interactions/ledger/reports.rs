@@ -31,6 +31,7 @@ impl Rollbacks {
             .chain(self.unreceived())
             .chain(self.listed_passed_doubts())
             .take(limits::DISPLACED_CALLS)
+            .chain(self.unclear(false))
     }
 
     /// The further effects that would stay if the session were terminated now.
@@ -54,7 +55,7 @@ impl Rollbacks {
     pub(super) fn list_skipped(&mut self, role: RoleId, key: &str) {
         if let Some(call) = self.effects_of(role).and_then(|it| it.calls.get(key)) {
             let (name, arguments) = (call.listed_name().to_owned(), call.shown.clone());
-            self.list(AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments });
+            self.list(AffectedStep { role, key: key.to_owned(), name, fate: Fate::Uncompensated, arguments, count: 0 });
         }
     }
 
@@ -103,5 +104,6 @@ fn entry(role: RoleId, it: &Displaced) -> AffectedStep {
         name: it.call.listed_name().to_owned(),
         fate,
         arguments: it.call.shown.clone(),
+        count: 0,
     }
 }

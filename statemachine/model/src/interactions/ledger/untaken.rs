@@ -96,6 +96,11 @@ impl Rollbacks {
         }
     }
 
+    /// An operator wants the steps that a pause shows, and that they have not kept, to be compensated.
+    pub fn give_up_untaken(&mut self) {
+        self.effects.values_mut().for_each(|effects| effects.give_up_shown_steps());
+    }
+
     /// An operator wants the step's effect to stay.
     pub fn keep_untaken(&mut self, role: RoleId, key: &str) {
         if let Some(step) = self.of(role).untaken.get_mut(key) {

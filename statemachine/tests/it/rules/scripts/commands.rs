@@ -151,7 +151,7 @@ impl Script {
             "resume" => match arguments.word("confirm") {
                 Some(name) => {
                     let (undone, choices, confirmed) = (Vec::new(), <_>::default(), vec![name]);
-                    Command::ResumeRepair(Box::new(ResumeRepair { id, undone, choices, confirmed }))
+                    Command::ResumeRepair(Box::new(ResumeRepair { id, undone, choices, confirmed, undo: Vec::new() }))
                 }
                 None => control(Action::Resume),
             },
