@@ -286,6 +286,7 @@ impl Adapter {
             | ToWorker::Adopt { .. }
             | ToWorker::Signal { .. }
             | ToWorker::Undo { .. }
+            | ToWorker::Compensate { .. }
             | ToWorker::Forecast { .. }
             | ToWorker::Reserve { .. }
             | ToWorker::Unreserve { .. }

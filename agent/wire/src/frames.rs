@@ -14,7 +14,9 @@ pub use self::from_worker::{CallInfo, FromWorker, LinkRequest, PostInfo, StepLim
 pub use self::start::{Borrowed, FamilyInfo, ForkInfo, LedgerInfo, Restart, RestartKind, Settle, Trace, Undo};
 pub use self::to_worker::{Firing, ToWorker};
 
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
+/// The SDKs in stored bundles speak protocol 2, in which a worker itself decides lookups, backoffs and the order of its compensations.
+pub const VERSIONS: std::ops::RangeInclusive<u32> = 2..=VERSION;
 /// The flow-control credit that an instance starts with.
 pub const CREDIT_BYTES: u64 = 8 << 20;
 pub const INTENT_BYTES: usize = 768 << 10;

@@ -9,9 +9,10 @@ use rekindle_model::interactions::inbox::{Listener, Note};
 use rekindle_model::interactions::outgoing_signals::OutgoingSignal;
 use rekindle_model::interactions::signature::Signature;
 use rekindle_model::journal::Attempt;
+use rekindle_model::revision::RevisionSpec;
 use rekindle_model::session::trace::TraceContext;
 use rekindle_model::shared::{Listed, Listing};
-use rekindle_model::values::payload::Payload;
+use rekindle_model::values::payload::{Payload, SECRETS};
 use rekindle_wire::draws::Drawn;
 use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, FromWorker, LinkRequest, Restart, ToWorker};
 
@@ -21,6 +22,7 @@ use super::matching::forecasts::Forecast;
 use super::matching::shown_values::{Shown, Value};
 use super::matching::standstill::Standstill;
 use super::matching::swaps::Swaps;
+use super::steps::backoff::Sequel;
 use super::steps::permits::{Backlog, Limited};
 use super::steps::places::Places;
 use super::waits::native_timers::DueTimers;
@@ -77,6 +79,10 @@ pub(crate) struct Instance {
     pub(crate) registration: Registration,
     /// Until when a stop waits for that.
     pub(crate) edition_deadline: Option<EntryTime>,
+    /// The `order`s of the steps that it has yet to be told to compensate, in ascending order.
+    pub(crate) compensable: Vec<u64>,
+    /// The keys of the steps whose last attempt that ran has had an unknown outcome.
+    pub(super) unknown_steps: BTreeSet<String>,
     /// The role has returned, and the instance stays for its compensations.
     pub(crate) has_returned: bool,
     /// The instance has checkpointed at a border, and its later actions wait for a resize or upgrade.
@@ -183,6 +189,23 @@ impl Action {
         match self {
             Action::Note(note) => matches!(**note, Note::Publish(_) | Note::Label { .. } | Note::OpenCallback { .. }),
             action => matches!(action, Action::Stream(_) | Action::Callback { .. }),
+        }
+    }
+
+    /// The value that clients can read, and its name in an error.
+    pub(crate) fn for_clients(&self, spec: &RevisionSpec) -> Option<(&Payload, &'static str)> {
+        match self {
+            Action::Send { to, payload, .. } if payload.content_type.contains(SECRETS) && spec.is_external(to) => {
+                Some((payload, "a message to an external role"))
+            }
+            Action::Output(value) => Some((&value.payload, "an output")),
+            Action::Stream(item) => Some((item, "a stream item")),
+            Action::Note(note) => match &**note {
+                Note::Publish(value) => Some((value, "a published value")),
+                Note::Reply { reply: Ok(value), .. } => Some((value, "a reply")),
+                _ => None,
+            },
+            _ => None,
         }
     }
 
@@ -302,6 +325,7 @@ pub(crate) struct Step {
     pub(crate) compensates: Option<u64>,
     pub(super) grace_ms: Option<u64>,
     pub(crate) timeout_ms: Option<u64>,
+    pub(super) sequel: Sequel,
     pub(crate) call: Option<Box<CallInfo>>,
     /// Its arguments, for display.
     pub(crate) shown: String,
@@ -341,6 +365,10 @@ impl Step {
         let has_effect = self.call.as_ref().is_some_and(|it| !it.readonly);
         let is_plain = !self.begin && self.limited.is_none();
         has_effect && is_plain && self.attempt.number == 1 && self.signature().is_some_and(|it| !it.pauses)
+    }
+
+    pub(crate) fn is_idempotent(&self) -> bool {
+        self.call.as_ref().map_or(!self.begin, |it| it.idempotent)
     }
 
     pub(crate) fn is_readonly(&self) -> bool {

@@ -8,6 +8,7 @@ mod instance;
 pub(crate) mod ledger;
 pub(crate) mod matching;
 pub(crate) mod requests;
+pub(crate) mod secrets;
 pub(crate) mod steps;
 pub(crate) mod stopping;
 pub(crate) mod waits;

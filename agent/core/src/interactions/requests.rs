@@ -8,16 +8,17 @@ use rekindle_model::limits;
 use rekindle_model::printable::excerpt;
 use rekindle_model::session::flow::Flow;
 use rekindle_model::session::trace::TraceContext;
-use rekindle_model::values::payload::Payload;
+use rekindle_model::values::payload::{CREDENTIAL, Payload};
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use rekindle_wire::frames::FromWorker;
 
 use super::instance::{Cause, Step};
+use super::steps::backoff::Sequel;
 use super::steps::outgoing_signals;
 use super::steps::permits::{Limited, bounded_key};
 use super::waits::signals;
-use super::{Action, CallLog, Instance, Sleep};
+use super::{Action, CallLog, Instance, Sleep, secrets};
 use crate::channels::{Receive, family_named};
 use crate::journal::{Env, Recorder, Reporter, Track, Violation, digest};
 
@@ -106,6 +107,18 @@ fn queue_matched(
     }
     for request in instance.matcher.take_ready(track.progress.position) {
         instance.swaps.check_frame((&request.header, &request.body), |key| calls.call(track.role, key))?;
+        let key = match &request.header {
+            FromWorker::Call { key, .. } => Some(key.as_str()),
+            FromWorker::Step { key, .. } if request.header.post().is_some() => key.rsplit_once('/').map(|it| it.0),
+            _ => None,
+        };
+        // An earlier release may have recorded the call.
+        if key.is_some_and(|key| calls.call(track.role, key).is_none()) {
+            match request.header.post() {
+                Some(post) => secrets::check_whole(&post.content_type, "a signal")?,
+                None => secrets::check_whole(&request.body.content_type, "the input of a child session")?,
+            }
+        }
         queue((track, instance), env, &reporter.timeline, (request.header, request.body), request.assigned)?;
     }
     Ok(())
@@ -165,12 +178,15 @@ fn queue(
             mut call,
             preview,
             limit,
+            backoff,
         } => {
+            let attempt = Attempt { key, name, number: attempt };
             let limited = limit.map(|limit| Limited::new(*limit, env)).transpose()?;
             let post = call.as_mut().map_or(Ok(None), |call| outgoing_signals::take(call, input))?;
             instance.steps.push(Step {
                 request,
-                attempt: Attempt { key, name, number: attempt },
+                sequel: backoff.map_or_default(|it| Sequel::of(&it, (track.role, &attempt), env)),
+                attempt,
                 position: track.progress.position,
                 assigned,
                 begin,
@@ -216,7 +232,7 @@ fn queue(
             let child = ChildRequest {
                 app,
                 id,
-                input,
+                input: child_input(input, env),
                 timeout_ms,
                 on_start,
                 on_finish,
@@ -242,6 +258,14 @@ fn queue(
         _ => {}
     }
     Ok(())
+}
+
+/// Below feature level 13, the nodes of the previous release would show an input that the others omit.
+fn child_input(mut input: Payload, env: &Env) -> Payload {
+    if !env.rules.exact_errors {
+        input.content_type = input.content_type.replace(CREDENTIAL, "");
+    }
+    input
 }
 
 /// The id of a child session. It begins with the parent's id, so that both are in the same namespace.

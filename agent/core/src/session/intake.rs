@@ -14,11 +14,12 @@ use super::stopping;
 use crate::interactions::matching::shown::Comparison;
 use crate::interactions::matching::shown_values::Value;
 use crate::interactions::matching::{forecasts, memos};
+use crate::interactions::steps::grades::Graded;
 use crate::interactions::steps::heartbeats;
-use crate::interactions::stopping::abandonment;
+use crate::interactions::stopping::{abandonment, compensations};
 use crate::interactions::waits::native_timers::{self, DueTimers};
 use crate::interactions::waits::signals;
-use crate::interactions::{Action, CallLog, Cancel, Completion, Instance, StepTag, requests};
+use crate::interactions::{Action, CallLog, Cancel, Completion, Instance, StepTag, requests, secrets};
 use crate::journal::{Env, Reporter, Track, Violation};
 use crate::supervisor::{Lifecycle, Role};
 
@@ -157,6 +158,9 @@ fn accept_stop(
             let note = Box::new(StopNote::Omitted { name: excerpt(&name, limits::NAME_BYTES), error });
             reporter.push_soon(Record::Stop { role: track.role, note }, env.now);
         }
+        FromWorker::Compensable { orders, more } if role.instance.cancel == Cancel::Confirmed => {
+            compensations::accept(&mut role.instance, orders, !more);
+        }
         FromWorker::Stopped => stopping::confirm(role, track, env, reporter, calls),
         _ => {}
     }
@@ -190,6 +194,7 @@ fn stream_of_step(
     item: Payload,
 ) -> Result<(), Violation> {
     if let Some(at) = instance.steps.find(StepTag::Request(request)) {
+        secrets::check_whole(&item.content_type, "a stream item")?;
         let mut step = instance.steps.get_mut(at);
         reporter.stream(track.role, &step.attempt.key, step.streamed, Some(streamed(item)?), env);
         step.streamed += 1;
@@ -216,7 +221,7 @@ fn dispatch(
                 calls.note_unkeyed_step(track.role, instance, request, env, reporter);
             }
             let outcome = Completion {
-                facts: (outcome, failure),
+                facts: (outcome, failure.map(|miss| Graded::of(&miss, env.rules.grades))),
                 value: payload(content_type),
                 error: error.unwrap_or_default(),
                 preview,
@@ -258,6 +263,7 @@ fn dispatch(
         | FromWorker::Unreceived { .. }
         | FromWorker::Rejoin { .. }
         | FromWorker::Omitted { .. }
+        | FromWorker::Compensable { .. }
         | FromWorker::Stopped => {
             accept_stop(role, track, env, (reporter, calls), header);
             return Ok(());

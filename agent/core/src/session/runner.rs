@@ -4,6 +4,7 @@
 mod replay;
 
 use rekindle_model::interactions::inbox::Note;
+use rekindle_model::interactions::ledger::Decision;
 use rekindle_model::interactions::ledger::Dispute;
 use rekindle_model::journal::{Checkpoint, Event, Progress};
 use rekindle_model::limits;
@@ -18,12 +19,16 @@ use crate::channels::{Receiver, receives};
 use crate::interactions::matching::memos;
 use crate::interactions::matching::shown::Comparison;
 use crate::interactions::matching::shown_values::Value;
+use crate::interactions::secrets;
 use crate::interactions::stopping::abandonment;
 use crate::interactions::waits::{native_timers, prompts, signals, timers};
 use crate::interactions::{Action, Arrival, Cancel, Expected, Instance, StepLog};
 use crate::journal::{Cause, Env, Track, Violation};
 use crate::supervisor::effects::doubts;
 use crate::supervisor::{Candidate, CheckpointDemand, Lifecycle, MAX_IMMEDIATE_BYTES, Role, Slot, Stores};
+
+/// The SDKs shorten an error to less than this.
+const EXACT_ERROR_BYTES: usize = 64 << 10;
 
 struct Runner<'a> {
     track: &'a mut Track,
@@ -271,6 +276,14 @@ impl Runner<'_> {
         let is_at_end = self.track.progress.cursor.is_final(self.track.machine(network))
             || self.stores.channels.is_stranded(self.track, self.env);
         let error = error.filter(|_| counts);
+        // With an error, the body is that error without its masks.
+        let has_exact_error = error.is_some() && !result.data.is_empty() && result.data.len() <= EXACT_ERROR_BYTES;
+        if has_exact_error && self.env.stop.is_none() && self.env.rules.exact_errors {
+            let prefix = format!("role `{}` failed: ", network.role_name(self.track.role));
+            let reason = Payload { data: [prefix.as_bytes(), &result.data].concat().into(), ..result.clone() };
+            self.stores.calls.decide(Decision::Failure(Box::new(reason)), self.env, &mut self.stores.reporter);
+        }
+        let result = if error.is_some() { Payload::default() } else { result };
         let error = error.or_else(|| result.check("its result").err().filter(|_| is_result).map(|it| it.to_string()));
         if let Some(error) = error {
             let role = network.role_name(self.track.role).to_owned();
@@ -281,6 +294,9 @@ impl Runner<'_> {
             let expected = self.track.expected(network);
             return Err(Violation::Protocol(format!("it returned, but the protocol requires it to {expected}")));
         } else if is_result {
+            if self.env.stop.is_none() {
+                secrets::check_whole(&result.content_type, "its result")?;
+            }
             self.stores.reporter.result = result.clone();
         }
         // The return of a role that may run differently counts as a checkpoint, unless the result needs the blob store, where it would
@@ -313,6 +329,9 @@ impl Runner<'_> {
         let role = self.track.role;
         let is_live = self.track.recorded().is_none();
         let action = self.instance.actions.pop_front();
+        if let Some((value, what)) = action.as_ref().filter(|_| is_live).and_then(|it| it.for_clients(&self.env.spec)) {
+            secrets::check_whole(&value.content_type, what)?;
+        }
         *self.repeats_logs &= action.as_ref().is_none_or(Action::is_unrecorded);
         if let (Some(Action::Checkpoint { .. } | Action::LocalCheckpoint(_)), Some(marks)) =
             (&action, &mut self.instance.marks)

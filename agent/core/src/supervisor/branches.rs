@@ -163,7 +163,8 @@ pub(super) fn give_up(
     env: &Env,
     stores: &mut Stores,
     branch: u16,
-    (error, failures, has_crashed): (&str, u32, bool),
+    (error, has_credential): (&str, bool),
+    (failures, has_crashed): (u32, bool),
 ) -> bool {
     let text = |text: &str| serde_json::Value::from(text).to_string();
     let message = stores.channels.last_message(&slot.track).map_or("null".to_owned(), |(from, number, message)| {
@@ -171,8 +172,11 @@ pub(super) fn give_up(
         format!(r#"{{"sender":{from},"label":{label},"number":{number},{}}}"#, payload_keys(&message.payload))
     });
     let (role, error) = (text(env.network.role_name(slot.track.role)), text(error));
-    let payload =
+    let mut payload =
         Payload::json(format!(r#"{{"role":{role},"error":{error},"attempts":{failures},"message":{message}}}"#));
+    if has_credential {
+        payload.content_type.push_str(rekindle_model::values::payload::CREDENTIAL);
+    }
     // A replay runs no step after the branch, so one that has killed the process needs no hiding.
     let is_in_step = slot.role.as_ref().is_none_or(|it| it.instance.runs_a_step() || it.steps.has_open_attempts());
     let is_fatal = has_crashed && !is_in_step && !slot.track.is_nondeterministic();
@@ -187,7 +191,7 @@ pub(crate) fn fail_external(slot: &mut Slot, env: &Env, stores: &mut Stores, err
         return;
     }
     if let Some((branch, failures)) = on_failure(&slot.track, env) {
-        give_up(slot, env, stores, branch, (error, failures, false));
+        give_up(slot, env, stores, branch, (error, false), (failures, false));
     } else if slot.track.machine(&env.network).may_crash {
         stop_permanently(slot, env, stores);
     }

@@ -30,6 +30,8 @@ pub(crate) enum Failure {
     Exception {
         error: String,
         traceback: String,
+        /// The error for the app's code, if `error` has masks.
+        exact: Option<String>,
     },
     Violation(Violation),
     /// The instance's process died. The failure is `charged` to the role if no other instance can be the cause.
@@ -42,6 +44,21 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// An exception that only people read about.
+    pub(crate) fn of(error: String) -> Self {
+        Failure::Exception { error, traceback: String::new(), exact: None }
+    }
+
+    /// The parts of a `failed` frame.
+    pub(crate) fn of_frame(error: String, traceback: Option<String>, body: &[u8]) -> Self {
+        let exact = (!body.is_empty()).then(|| String::from_utf8_lossy(body).into_owned());
+        Failure::Exception { error, traceback: traceback.unwrap_or_default(), exact }
+    }
+
+    fn exact(&self) -> Option<&String> {
+        if let Failure::Exception { exact, .. } = self { exact.as_ref() } else { None }
+    }
+
     fn into_message(self) -> String {
         match self {
             Failure::Exception { error, .. } | Failure::Process { cause: error, .. } => error,
@@ -144,7 +161,8 @@ fn recover(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) ->
             env,
             stores,
             branch,
-            (&truncated(error.clone()), failures, kind == RestartKind::Crash),
+            (&truncated(failure.exact().unwrap_or(&error).clone()), failure.exact().is_some()),
+            (failures, kind == RestartKind::Crash),
         )
     {
         if let Some(role) = slot.role.as_mut().filter(|_| slot.track.was_ended()) {

@@ -228,7 +228,7 @@ fn roll_back(
         let never_ran = open.iter().filter(|(attempt, may_have_run)| attempt.number == 1 && !may_have_run);
         // A call that retries a failure from before an earlier rollback is the only record of their idempotency key.
         let is_retry = |call: &Call| call.is_idempotent() && call.execution != stores.calls.execution(cut.role);
-        let has_history = |call: &Call| call.doubted_attempt().is_some() || is_retry(call);
+        let has_history = |call: &Call| call.failed_attempt().is_some() || is_retry(call);
         let never_ran =
             never_ran.filter(|(attempt, _)| !stores.calls.call(cut.role, attempt.step()).is_some_and(has_history));
         let id = |key: &str| stores.calls.call(cut.role, key).map_or_else(|| key.to_owned(), |call| call.id(key));

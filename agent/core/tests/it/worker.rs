@@ -124,6 +124,7 @@ impl Instance {
             | ToWorker::Recorded { .. }
             | ToWorker::Child { .. }
             | ToWorker::Adopt { .. }
+            | ToWorker::Compensate { .. }
             | ToWorker::Signal { .. } => {}
             ToWorker::Abort { .. } => {
                 self.emit(FromWorker::Aborted, 0);
@@ -279,6 +280,7 @@ impl Instance {
                 call: None,
                 preview: None,
                 limit,
+                backoff: None,
             },
             0,
         );

@@ -194,6 +194,7 @@ impl Steps {
             call: Some(Box::new(call)),
             preview: None,
             limit: None,
+            backoff: None,
         };
         out.frame(header, None);
         self.open = Some(Open { step, request, stage, nested: BTreeSet::new(), results });

@@ -18,7 +18,7 @@ use rekindle_net::attachment::{Attach, CLOSE_TIMEOUT, Close, Code};
 use rekindle_net::secret::{CallCredential, Guard};
 use rekindle_net::server::incoming::ConnectionInfo;
 use rekindle_net::transport::ByteStream;
-use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION, VERSIONS};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -96,7 +96,7 @@ fn claim(attach: Attach, roster: &Roster, guard: &Guard) -> Result<WorkerClaim, 
         return Err(Close::new(Code::Invalid, format!("names a `process` of more than {PROCESS_BYTES} bytes")));
     }
     let Attach { protocol, agent, app, version, roles, registration, uncertified, .. } = attach;
-    if protocol != VERSION {
+    if !VERSIONS.contains(&protocol) {
         return Err(Close::new(Code::Invalid, format!("speaks worker protocol {protocol} instead of {VERSION}")));
     }
     if agent != roster.agent.0 {

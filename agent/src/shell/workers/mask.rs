@@ -1,10 +1,13 @@
-//! Masks the values of an app's secrets in everything that a worker sends, before the engine or a log sees it. In what it prints, the
-//! environment's other credentials are masked too; the SDKs do that for their frames.
+//! Masks the values of an app's secrets in everything that a worker sends, before the engine or a log sees it, and restores them in the values
+//! that a worker receives. In what it prints, the environment's other credentials are masked too; the SDKs do that for their frames.
 //!
-//! Invariant: a masked body keeps its length, on which credit and the SDKs' encodings depend, and JSON stays JSON.
+//! Invariants
+//! * a masked body keeps its length, on which credit and the SDKs' encodings depend, and JSON stays JSON;
+//! * its content type refers to the secrets, so no program takes the asterisks for the value.
+
+mod references;
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -16,8 +19,11 @@ use rekindle_model::revision::roles::RoleSettings;
 use rekindle_model::values::payload;
 use rekindle_processes::launcher::secrets;
 use rekindle_processes::log::secrets::{MIN_FRAGMENT_BYTES, Secrets, credentials, spellings};
-use rekindle_wire::frames::{Frame, FromWorker};
+use rekindle_wire::frames::{Frame, FromWorker, ToWorker};
+use rekindle_wire::matching::CLOCK_MEMO;
 use serde_json::Value;
+
+use self::references::Place;
 
 /// Keys of a header that hold a name from the app or from the worker protocol, which a secret can equal only by chance.
 const NAME_KEYS: [&str; 12] =
@@ -37,6 +43,8 @@ pub(crate) struct Mask {
 struct Pattern {
     variable: String,
     text: String,
+    /// What stands for it in a content type.
+    name: String,
     /// Whether it can be part of a JSON string.
     is_escaped: bool,
 }
@@ -86,7 +94,12 @@ impl Mask {
             let [_, escaped @ ..] = spellings(value);
             for (text, is_escaped) in escaped.into_iter().map(|text| (text, true)).chain([(value.clone(), false)]) {
                 if patterns.iter().all(|known: &Pattern| known.text != text) {
-                    patterns.push(Pattern { variable: variable.clone(), text, is_escaped });
+                    patterns.push(Pattern {
+                        variable: variable.clone(),
+                        name: references::name_of(&text),
+                        text,
+                        is_escaped,
+                    });
                 }
             }
         }
@@ -113,14 +126,16 @@ impl Mask {
         masked.map_or_else(|| text.to_owned(), |(masked, _)| String::from_utf8_lossy(&masked).into_owned())
     }
 
-    /// Appends a masked frame, after a warning if that has changed the role's data. An error completes the sentence "the worker …".
+    /// Appends a masked frame, after a warning if the role's data holds a secret. An error completes the sentence "the worker …".
     pub(super) fn frame(
         &self,
         mut frame: Frame<FromWorker>,
         frames: &mut Vec<Frame<FromWorker>>,
     ) -> Result<(), String> {
-        if !self.patterns.is_empty() {
-            // The role has to see the masked result, as its replays do.
+        // A secret of digits may equal a part of the time.
+        let is_time = matches!(&frame.header, FromWorker::Memo { key, .. } if key.starts_with(CLOCK_MEMO));
+        if !self.patterns.is_empty() && !is_time {
+            // A forecast holds several values in one body.
             frame.header.forbid_running_ahead();
             // A step must not be finished with asterisks in place of its argument. Without an intent, it stays in doubt.
             if let FromWorker::Step { call: Some(call), .. } = &mut frame.header
@@ -128,23 +143,67 @@ impl Mask {
             {
                 call.intent.clear();
             }
+            let instance = frame.instance;
+            let mut warn = |text: String| {
+                let header = FromWorker::Log { level: "warning".to_owned(), text, undone: None };
+                frames.push(Frame { instance, header, body: Bytes::new() });
+            };
+            match &mut frame.header {
+                FromWorker::Heartbeat { json, .. } if self.occurs_in(json) => {
+                    warn("a heartbeat was dropped, because its progress contains a secret".to_owned());
+                    return Ok(());
+                }
+                // The parent's code gets the body instead of the error.
+                FromWorker::Done { error: Some(error), content_type, .. }
+                    if frame.body.is_empty() && self.occurs_in(error) =>
+                {
+                    (*content_type, frame.body) = (Some("text/plain".to_owned()), error.clone().into());
+                }
+                _ => {}
+            }
+            let is_json = frame.header.content_type_mut().is_some_and(|it| payload::is_json(it));
+            if let Some((body, places)) = self.data(&frame.body, is_json) {
+                if let Some(content_type) = frame.header.content_type_mut() {
+                    content_type.push_str(payload::SECRETS);
+                    content_type.push_str(&references::describe(&places, (&frame.body, &body), &self.patterns));
+                }
+                if let Some((what, (_, pattern))) = describe(&frame.header).zip(places.first()) {
+                    warn(format!(
+                        "secret `{}` occurs in {what}, and is not stored; read it from the environment where it is needed",
+                        pattern.variable
+                    ));
+                }
+                frame.body = body.into();
+            }
             let invalid = |_| "was stopped because it sent a secret in a place where it cannot be masked".to_owned();
             let mut header = serde_json::to_value(&frame.header).map_err(invalid)?;
-            let is_json = header["content_type"].as_str().is_some_and(payload::is_json)
-                || frame.header.post().is_some_and(|it| payload::is_json(&it.content_type));
-            if let Some((body, variable)) = self.data(&frame.body, is_json) {
-                frame.body = body.into();
-                frames.extend(describe(&frame.header).map(|what| {
-                    let text = format!("secret `{variable}` was replaced by asterisks in {what}; read it from the environment where it is needed");
-                    let header = FromWorker::Log { level: "warning".to_owned(), text, undone: None };
-                    Frame { instance: frame.instance, header, body: Bytes::new() }
-                }));
-            }
             if self.header("", &mut header) {
                 frame.header = serde_json::from_value(header).map_err(invalid)?;
             }
         }
         frames.push(frame);
+        Ok(())
+    }
+
+    /// Puts the secrets back into the value of a frame for a worker. An error says why the frame's instance cannot continue.
+    pub(super) fn restore(&self, frame: &mut Frame<ToWorker>) -> Result<(), String> {
+        let is_error = match &frame.header {
+            ToWorker::Result { outcome, .. } => *outcome != Verdict::Ok,
+            header => matches!(header, ToWorker::Child { .. }),
+        };
+        let Some(content_type) = frame.header.content_type_mut() else { return Ok(()) };
+        let Some((rest, description)) = payload::split_secrets(content_type) else { return Ok(()) };
+        match references::restore(description, &frame.body, &self.patterns) {
+            Some(body) => frame.body = body.into(),
+            // A provider's error often quotes the key that is then replaced, and every later replay would stop at it.
+            None if is_error => {}
+            None => {
+                return Err("a recorded value contains a secret that has changed, or that this host lacks; restore that secret, or \
+                            declare its earlier value as one more secret and upgrade the session"
+                    .to_owned());
+            }
+        }
+        *content_type = rest;
         Ok(())
     }
 
@@ -168,28 +227,29 @@ impl Mask {
         }
     }
 
-    /// If the data contains a secret: a masked copy, and that secret's variable. In JSON, only strings are searched.
-    fn data(&self, data: &[u8], is_json: bool) -> Option<(Vec<u8>, &str)> {
-        let (mut found, mut offset): (Vec<(Range<usize>, &Pattern)>, _) = (Vec::new(), 0);
+    /// If the data contains a secret: a masked copy, and the places. In JSON, only strings are searched.
+    fn data(&self, data: &[u8], is_json: bool) -> Option<(Vec<u8>, Vec<Place<'_>>)> {
+        let (mut found, mut offset): (Vec<Place<'_>>, _) = (Vec::new(), 0);
         for chunk in data.utf8_chunks() {
             let text = chunk.valid();
             for pattern in self.patterns.iter().filter(|it| it.text.len() <= text.len() && (it.is_escaped || !is_json))
             {
                 let starts = text.match_indices(&pattern.text).map(|(at, _)| offset + at);
-                found.extend(starts.map(|start| (start..start + pattern.text.len(), pattern)));
+                found.extend(starts.map(|start| (start, pattern)));
             }
             offset += text.len() + chunk.invalid().len();
         }
         if is_json {
-            found.sort_by_key(|(range, _)| range.start);
+            found.sort_by_key(|(start, _)| *start);
             let mut scanner = JsonScanner::default();
-            found.retain(|(range, _)| scanner.is_in_string(data, range.start));
+            found.retain(|(start, _)| scanner.is_in_string(data, *start));
         }
-        let (variable, mut masked) = (found.first()?.1.variable.as_str(), data.to_vec());
-        for (range, _) in found {
-            masked[range].fill(b'*');
+        found.first()?;
+        let mut masked = data.to_vec();
+        for (start, pattern) in &found {
+            masked[*start..*start + pattern.text.len()].fill(b'*');
         }
-        Some((masked, variable))
+        Some((masked, found))
     }
 }
 
@@ -198,7 +258,10 @@ fn describe(header: &FromWorker) -> Option<&'static str> {
     match header {
         FromWorker::Complete { outcome: Verdict::Ok, .. } | FromWorker::Late(_) => Some("the result of a step"),
         _ if header.post().is_some() => Some("a signal"),
-        FromWorker::Complete { .. } | FromWorker::Step { .. } => None,
+        FromWorker::Complete { .. }
+        | FromWorker::Step { .. }
+        | FromWorker::Failed { .. }
+        | FromWorker::Done { error: Some(_), .. } => None,
         FromWorker::Send { .. } => Some("a message"),
         FromWorker::Checkpoint { .. } => Some("a checkpoint"),
         FromWorker::Call { .. } => Some("the input of a child session"),
@@ -260,6 +323,41 @@ mod tests {
         }
     }
 
+    /// Returns what a worker with the second mask gets for a result that a worker with the first has sent.
+    fn round_trip(masks: [&Mask; 2], outcome: &str, body: &str) -> Result<String, String> {
+        let complete =
+            json!({"type": "complete", "request": 1, "outcome": outcome, "content_type": "application/json;undo=x"});
+        let (stored, data) = masked(masks[0], complete, body.as_bytes()).pop().expect("a frame");
+        assert!(!masks[0].occurs_in(&String::from_utf8_lossy(&data)));
+        let result = json!({"type": "result", "request": 1, "outcome": outcome, "order": 1, "now": 0, "content_type": stored["content_type"]});
+        let header = serde_json::from_value(result).expect("a header");
+        let mut frame = Frame { instance: InstanceId(1), header, body: data.into() };
+        masks[1].restore(&mut frame)?;
+        assert_eq!(frame.header.content_type_mut().expect("a content type"), "application/json;undo=x");
+        Ok(String::from_utf8_lossy(&frame.body).into_owned())
+    }
+
+    #[test]
+    fn a_worker_gets_its_value_back_unchanged() {
+        let secrets = ["postgres", "swordfis", "gresham", "pä\"ss/1"].map(|it| ("TOKEN".to_owned(), it.to_owned()));
+        let mask = Mask::new(secrets.to_vec(), Vec::new());
+        for body in [
+            r#"["a postgres course", "postgrespostgres"]"#,
+            r#"["********", "*postgres*"]"#,
+            r#"["swordfis", "postgres", "postgresham"]"#,
+            r#"["p\u00e4\"ss/1", "pä\"ss/1"]"#,
+        ] {
+            assert_eq!(round_trip([&mask, &mask], "ok", body).as_deref(), Ok(body));
+        }
+    }
+
+    #[test]
+    fn a_changed_secret_never_takes_the_place_of_the_earlier_one() {
+        let masks = [&mask("postgres"), &mask("hunter22")];
+        assert!(round_trip(masks, "ok", r#""postgres""#).is_err_and(|error| error.contains("has changed")));
+        assert_eq!(round_trip(masks, "error", r#""postgres""#).as_deref(), Ok(r#""********""#));
+    }
+
     #[test]
     fn an_intent_with_a_secret_is_dropped() {
         for (intent, is_kept) in [("[\"pässword\"]", false), ("\0p\u{c3}\u{a4}ssword", false), ("[1]", true)] {
@@ -274,7 +372,8 @@ mod tests {
     #[test]
     fn binary_data_and_headers_are_masked_but_not_names() {
         let header = json!({"type": "send", "to": "worker", "label": "worker", "content_type": "image/png"});
-        assert_eq!(masked(&mask("worker"), header.clone(), b"\xffworker\xfe")[1], (header, b"\xff******\xfe".to_vec()));
+        let (sent, body) = masked(&mask("worker"), header.clone(), b"\xffworker\xfe").remove(1);
+        assert_eq!((&sent["to"], &sent["label"], &body[..]), (&header["to"], &header["label"], &b"\xff******\xfe"[..]));
 
         let step = json!({
             "type": "step", "request": 1, "key": "sk-0123456789/1", "name": "get", "attempt": 1, "begin": true,

@@ -1,17 +1,18 @@
 //! Supervises one hosted worker process: starts it through the keeper, exchanges frames with it, and reports its end after its last frame.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use rekindle_agent_core::ProcessId;
 use rekindle_keeper::messages::End;
 use rekindle_model::ids::{Generation, SessionId};
 use rekindle_model::printable::signal_name;
 use rekindle_processes::launcher::{Origin, Request, Running};
-use rekindle_wire::frames::{Frame, FromWorker, InstanceId, STDERR_HEADING};
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, STDERR_HEADING, ToWorker};
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
@@ -152,7 +153,9 @@ impl WorkerTask {
         let reader = Reader::new(reader, (self.id, &self.bodies), &loans, self.frames.clone());
         // If the worker stops reading, the reader still has to pass on what the worker wrote.
         let writing = async {
-            drop(socket::write(writer, outgoing, &self.bodies, &loans).await);
+            let mut refused = BTreeSet::new();
+            let restore = |frames: &mut _| self.restore(frames, &mask, &mut refused);
+            drop(socket::write(writer, outgoing, &self.bodies, &loans, restore).await);
             std::future::pending::<()>().await;
         };
         let exchange = async {
@@ -202,6 +205,25 @@ impl WorkerTask {
             template: None,
         };
         (request, Arc::new(mask))
+    }
+
+    /// Puts the secrets back into the frames for the worker. An instance fails if it would get asterisks, and is then among the `refused`.
+    fn restore(&self, frames: &mut Vec<Frame<ToWorker>>, mask: &Mask, refused: &mut BTreeSet<InstanceId>) {
+        frames.retain_mut(|frame| {
+            if refused.contains(&frame.instance) {
+                return matches!(frame.header, ToWorker::Abort { .. });
+            }
+            if let Err(error) = mask.restore(frame) {
+                let header = FromWorker::Failed { error, traceback: None, crashed: false, diverged: true };
+                let failure =
+                    Event::Frames(self.id, vec![Frame { instance: frame.instance, header, body: Bytes::new() }]);
+                let events = self.events.clone();
+                self.tasks.spawn(async move { drop(events.send(failure).await) });
+                refused.insert(frame.instance);
+                (frame.header, frame.body) = (ToWorker::Abort { abandoned: true, stopping: true }, Bytes::new());
+            }
+            true
+        });
     }
 
     /// Passes frames on until the socket closes. Returns what was wrong with a malformed one.

@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn next(&mut self) -> Result<Option<Frame<FromWorker>>, String> {
         let frame = self.parse().map_err(|what| format!("was stopped because it sent {what}"))?;
         match frame {
-            Some(Frame { header: FromWorker::Hello { protocol, .. }, .. }) if protocol != frames::VERSION => {
+            Some(Frame { header: FromWorker::Hello { protocol, .. }, .. }) if !frames::VERSIONS.contains(&protocol) => {
                 Err(format!("speaks worker protocol {protocol} instead of {}", frames::VERSION))
             }
             frame => Ok(frame),
@@ -215,17 +215,18 @@ async fn receive(socket: &UnixStream, chunk: &mut [u8], descriptors: &mut VecDeq
     }
 }
 
-/// Writes outgoing frames to the socket. Returns if the worker stops reading.
+/// Writes outgoing frames to the socket, as `prepare` leaves them. Returns if the worker stops reading.
 pub(super) async fn write(
     mut socket: WriteHalf<'_>,
     mut outgoing: mpsc::UnboundedReceiver<Outgoing>,
     bodies: &SharedBodies,
     loans: &Loans,
+    mut prepare: impl FnMut(&mut Vec<Frame<ToWorker>>),
 ) -> io::Result<()> {
     let (mut batches, mut buffer) = (Vec::new(), BytesMut::new());
     while outgoing.recv_many(&mut batches, usize::MAX).await > 0 {
         for batch in batches.drain(..) {
-            let frames = match batch {
+            let mut frames = match batch {
                 Outgoing::Frames(frames) => frames,
                 Outgoing::Process(ToProcess::Fetched { body }) => {
                     let frame =
@@ -240,6 +241,7 @@ pub(super) async fn write(
                     continue;
                 }
             };
+            prepare(&mut frames);
             for frame in frames {
                 if frame.body.len() <= MAX_COPIED_BYTES {
                     frame.write_head(&mut buffer);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::is_default;
 use crate::draws::Drawn;
-use crate::outcomes::{LateSuccess, Miss};
+use crate::outcomes::{Backoff, LateSuccess, Miss};
 
 /// The credit that a frame costs in addition to the size of its body.
 const FRAME_CREDIT: u64 = 64;
@@ -71,6 +71,9 @@ pub enum FromWorker {
         /// The attempt waits for a permit of these limits.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         limit: Option<Box<StepLimits>>,
+        /// Set if the step has a retry policy.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        backoff: Option<Box<Backoff>>,
     },
     Complete {
         request: u64,
@@ -361,6 +364,13 @@ pub enum FromWorker {
         #[serde(default, skip_serializing_if = "is_default")]
         diverged: bool,
     },
+    /// Follows `cancelled` and the role's cleanup. The instance can compensate the steps whose outcomes have these `order`s.
+    Compensable {
+        orders: Vec<u64>,
+        /// Another such frame follows.
+        #[serde(default, skip_serializing_if = "is_default")]
+        more: bool,
+    },
     /// Confirms `stop`. The requests before it have crossed the stop.
     Stopped,
     Cancelled,
@@ -398,6 +408,24 @@ impl FromWorker {
             | FromWorker::Checkpoint { content_type, .. }
             | FromWorker::Done { content_type, .. } => content_type.as_deref(),
             FromWorker::Late(late) => Some(&late.content_type),
+            _ => None,
+        }
+    }
+
+    pub fn content_type_mut(&mut self) -> Option<&mut String> {
+        match self {
+            FromWorker::Send { content_type, .. }
+            | FromWorker::Complete { content_type, .. }
+            | FromWorker::Call { content_type, .. }
+            | FromWorker::Listen { content_type, .. }
+            | FromWorker::Publish { content_type, .. }
+            | FromWorker::Reply { content_type, .. }
+            | FromWorker::Output { content_type, .. }
+            | FromWorker::Stream { content_type, .. }
+            | FromWorker::Checkpoint { content_type, .. }
+            | FromWorker::Done { content_type, .. } => content_type.as_mut(),
+            FromWorker::Late(late) => Some(&mut late.content_type),
+            FromWorker::Step { call: Some(call), .. } => call.post.as_mut().map(|post| &mut post.content_type),
             _ => None,
         }
     }

@@ -1,5 +1,6 @@
 //! Translates the `log` frame with which the SDKs and agents of releases up to 0.9.0 report a blocked worker.
 
+use rekindle_model::journal::Verdict;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::FromWorker;
@@ -34,7 +35,14 @@ impl Serialize for FromWorker {
 
 impl<'de> Deserialize<'de> for FromWorker {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(match FromWorker::deserialize(deserializer)? {
+        let mut frame = FromWorker::deserialize(deserializer)?;
+        // A worker reports the facts, and every relay can tell from the outcome whether any code has answered.
+        if let FromWorker::Complete { outcome: outcome @ Verdict::Error, failure: Some(miss), .. } = &mut frame
+            && miss.is_unanswered()
+        {
+            *outcome = Verdict::Unknown;
+        }
+        Ok(match frame {
             FromWorker::Log { level, text, undone: None } => FromWorker::from_log(level, text),
             frame => frame,
         })

@@ -103,6 +103,9 @@ pub enum ToWorker {
     Run {
         request: u64,
         unknown: bool,
+        /// The step may have acted and is not idempotent. The worker calls its lookup first, or without one reports an interruption.
+        #[serde(default, skip_serializing_if = "is_default")]
+        lookup: bool,
         /// The attempt blocked an earlier process beyond its timeout.
         #[serde(default, skip_serializing_if = "is_default")]
         timed_out: bool,
@@ -158,6 +161,9 @@ pub enum ToWorker {
         order: u64,
         content_type: String,
         now: u64,
+        /// The wait before the next attempt, if one follows and the step has not asked for another wait.
+        #[serde(default, skip_serializing_if = "is_default")]
+        backoff_ms: u64,
     },
     Fired {
         request: u64,
@@ -213,6 +219,10 @@ pub enum ToWorker {
     },
     Cancel {
         reason: String,
+    },
+    /// The instance runs the compensation of the step whose outcome has this `order`.
+    Compensate {
+        order: u64,
     },
     Abort {
         /// The runtime has ended the role's round, and no instance repeats its steps, so those need not be waited for.

@@ -318,8 +318,7 @@ impl Engine {
                 self.host.lose(instance, Some(Failure::Violation(Violation::divergence(error))), now);
             }
             FromWorker::Failed { error, traceback, .. } if placed.seat.is_none() => {
-                let traceback = traceback.unwrap_or_default();
-                self.host.lose(instance, Some(Failure::Exception { error, traceback }), now);
+                self.host.lose(instance, Some(Failure::of_frame(error, traceback, &body)), now);
             }
             // Ignore an aborted instance's frames, except notices that it compensated a late success: it sends those before it confirms
             // `abort`.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use rekindle_model::journal::Verdict;
 use rekindle_model::values::blobs::Reference;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_wire::frames::{FromWorker, ToWorker, credit_cost};
@@ -125,7 +126,7 @@ impl Survivor {
             ToWorker::Due { .. } => self.forward(header, body),
             ToWorker::Result { request, outcome, .. } if self.script.is_empty() => {
                 // A failure that was not yet durable may have deleted this outcome, so that the instance ran the step again.
-                let is_own = |(it, _): &(FromWorker, _)| matches!(it, FromWorker::Complete { outcome: own, .. } if *own == outcome);
+                let is_own = |(it, _): &(FromWorker, _)| matches!(it, FromWorker::Complete { outcome: own, .. } if (*own == Verdict::Ok) == (outcome == Verdict::Ok));
                 match self.steps.remove(&request) {
                     Some(step) if !step.is_granted && !step.held.iter().any(is_own) => self.drop_transcript(),
                     _ => self.forward(header, body),

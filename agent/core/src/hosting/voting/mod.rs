@@ -106,7 +106,7 @@ impl Voter {
                 self.end(None);
             }
             ToWorker::Result { request, .. } => match self.steps.conclude(request) {
-                Some(error) => self.end(Some(Failure::Exception { error, traceback: String::new() })),
+                Some(error) => self.end(Some(Failure::of(error))),
                 None => self.transcript.add_input(header, body),
             },
             ToWorker::Cancel { .. } => {
@@ -334,12 +334,12 @@ impl Voter {
         }
         match &header {
             FromWorker::Failed { error, traceback, .. } => {
-                let (error, traceback) = (error.clone(), traceback.clone().unwrap_or_default());
-                return self.end(Some(Failure::Exception { error, traceback }));
+                return self.end(Some(Failure::of_frame(error.clone(), traceback.clone(), &body)));
             }
             FromWorker::Done { compensations: false, .. } => self.stage = Stage::Returned,
-            FromWorker::Step { request, begin, compensates, .. } => {
-                self.steps.request(*request, *begin, compensates.is_some());
+            FromWorker::Step { request, begin, compensates, call, .. } => {
+                let is_idempotent = call.as_ref().map_or(!*begin, |call| call.idempotent);
+                self.steps.request(*request, (*begin, is_idempotent), compensates.is_some());
             }
             FromWorker::Checkpoint { content_type, .. } => {
                 let restore = ToWorker::Restore { content_type: content_type.clone().unwrap_or_default() };

@@ -17,9 +17,13 @@ pub(super) struct Steps(BTreeMap<u64, Step>);
 type Identity = (String, Option<String>, u32, Option<String>, Option<String>, Option<u64>);
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Step {
     /// Whether an interruption has to be reported as `unknown`.
     begin: bool,
+    is_idempotent: bool,
+    /// As in its `run`.
+    lookup: bool,
     is_compensation: bool,
     identity: Identity,
     /// For the copy that takes the step over.
@@ -45,18 +49,23 @@ enum State {
 }
 
 impl Steps {
-    pub(super) fn request(&mut self, request: u64, begin: bool, is_compensation: bool) {
+    pub(super) fn request(&mut self, request: u64, (begin, is_idempotent): (bool, bool), is_compensation: bool) {
         let (identity, state) = (<_>::default(), State::Requested);
-        self.0.insert(request, Step { begin, is_compensation, identity, heartbeat: None, state });
+        self.0.insert(
+            request,
+            Step { begin, is_idempotent, lookup: false, is_compensation, identity, heartbeat: None, state },
+        );
     }
 
     pub(super) fn grant(&mut self, mut run: ToWorker) {
         let heartbeat = if let ToWorker::Run { heartbeat, .. } = &mut run { heartbeat.take() } else { None };
-        if let ToWorker::Run { request, unknown, execution, key, reruns, assigned, supplied, remaining_ms, .. } = run
+        if let ToWorker::Run {
+            request, unknown, lookup, execution, key, reruns, assigned, supplied, remaining_ms, ..
+        } = run
             && let Some(step) = self.0.get_mut(&request)
         {
             step.identity = (execution, key, reruns, assigned, supplied, remaining_ms);
-            (step.state, step.heartbeat) = (State::Granted { unknown }, heartbeat);
+            (step.state, step.heartbeat, step.lookup) = (State::Granted { unknown }, heartbeat, lookup);
         }
     }
 
@@ -82,6 +91,7 @@ impl Steps {
                     ToWorker::Run {
                         request: own,
                         unknown,
+                        lookup: step.lookup || (unknown && !step.is_idempotent),
                         timed_out: supplied.is_some(),
                         reruns,
                         execution,

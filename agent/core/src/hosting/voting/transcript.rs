@@ -60,7 +60,9 @@ impl Transcript {
     /// The journal events that a new copy repeats.
     pub(super) fn events_since_base(&self) -> usize {
         let is_event = |entry: &&Entry| match entry {
-            Entry::Input(header, _) => !matches!(header, ToWorker::Due { .. } | ToWorker::Credit { .. }),
+            Entry::Input(header, _) => {
+                !matches!(header, ToWorker::Due { .. } | ToWorker::Credit { .. } | ToWorker::Compensate { .. })
+            }
             Entry::Agreed(vote) => matches!(vote.header, FromWorker::Send { .. } | FromWorker::Output { .. }),
         };
         (self.base.position..self.end()).filter_map(|position| self.get(position)).filter(is_event).count()

@@ -109,6 +109,7 @@ fn compared(header: &FromWorker) -> FromWorker {
                 (call.hidden, call.place, call.ordered) = (None, None, false);
             }
         }
+        FromWorker::Compensable { orders, .. } => orders.sort_unstable(),
         FromWorker::Send { place, .. } => *place = None,
         FromWorker::Abandon { interrupted, .. } => *interrupted = false,
         FromWorker::Omitted { error: Some(error), .. } => error.clear(),
@@ -146,6 +147,7 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         | FromWorker::Elapse { .. }
         | FromWorker::Stalled { .. }
         | FromWorker::Omitted { .. }
+        | FromWorker::Compensable { .. }
         | FromWorker::Stopped
         | FromWorker::Publish { .. }
         | FromWorker::Label { .. }
@@ -199,6 +201,7 @@ pub(super) fn answer_of(header: &mut ToWorker) -> Option<(&mut u64, u64)> {
         | ToWorker::Recorded { .. }
         | ToWorker::Stop { .. }
         | ToWorker::Cancel { .. }
+        | ToWorker::Compensate { .. }
         | ToWorker::Abort { .. } => None,
     }
 }

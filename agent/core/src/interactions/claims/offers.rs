@@ -5,12 +5,14 @@ use rekindle_model::interactions::effects::Call;
 use rekindle_model::interactions::ledger::{Decision, Doubt, DoubtNote, Guard, KeyOffer, LeftoverId, OfferState};
 use rekindle_model::printable::{shell_word, with_flags};
 use rekindle_protocol::image::RoleId;
-use rekindle_wire::outcomes::{Cause, Miss};
+use rekindle_wire::outcomes::Cause;
 
 use super::rules::{Likeness, Request, Ruling};
 use crate::interactions::CallLog;
 use crate::interactions::instance::{Interest, Step};
 use crate::interactions::ledger::describe;
+use crate::interactions::steps::grades::Graded;
+use crate::interactions::steps::verdicts::keeps_unsent_key;
 use crate::journal::{Env, Reporter};
 
 /// Under one key, a provider answers another request with the first one's result. So unlike in a replay, every value counts.
@@ -48,14 +50,19 @@ fn differs_by_counter(own: &Call, step: &Step, its: &Call) -> bool {
 }
 
 /// The terms on which an equal call continues a step whose attempt has just failed.
-fn offer_after(call: &Call, step: &Step, miss: Miss) -> Option<KeyOffer> {
+fn offer_after(call: &Call, step: &Step, miss: Graded, env: &Env) -> Option<KeyOffer> {
     let state = if miss.retry && step.interest == Interest::Awaited { OfferState::Held } else { OfferState::Open };
-    let guard = guard_of(call, miss).filter(|_| call.is_unknown())?;
+    let has_crashed = env.rules.grades && step.granted.is_some_and(|grant| grant.unknown);
+    let guard = match guard_of(call, miss).filter(|_| call.is_unknown()) {
+        Some(Guard::Unknown) if has_crashed => Guard::Crash,
+        Some(guard) => guard,
+        None => keeps_unsent_key(step, miss).then_some(Guard::Idempotence)?,
+    };
     Some(KeyOffer { state, guard, identity: describe::identity(step) })
 }
 
 /// `None` if the step has shown no use for its key.
-fn guard_of(call: &Call, miss: Miss) -> Option<Guard> {
+fn guard_of(call: &Call, miss: Graded) -> Option<Guard> {
     if miss.lookup.is_some() && !call.is_idempotent() {
         Some(Guard::Lookup)
     } else if miss.keyed || call.offer.is_some_and(|offer| offer.guard == Guard::Key) {
@@ -69,10 +76,10 @@ fn guard_of(call: &Call, miss: Miss) -> Option<Guard> {
 
 impl CallLog {
     /// Records the terms on which an equal call continues a step whose attempt has just failed.
-    pub(crate) fn assess_offer(&mut self, role: RoleId, step: &Step, miss: Miss, env: &Env, reporter: &mut Reporter) {
+    pub(crate) fn assess_offer(&mut self, role: RoleId, step: &Step, miss: Graded, env: &Env, reporter: &mut Reporter) {
         let key = step.attempt.step();
-        let Some(call) = self.call(role, key).filter(|_| env.rules.kept_keys) else { return };
-        let offer = offer_after(call, step, miss);
+        let Some(call) = self.call(role, key) else { return };
+        let offer = offer_after(call, step, miss, env);
         if offer != call.offer {
             self.decide(Decision::Offer { role, key: key.to_owned(), offer }, env, reporter);
         }
@@ -83,12 +90,12 @@ impl CallLog {
         &mut self,
         id: LeftoverId,
         step: &Step,
-        miss: Miss,
+        miss: Graded,
         env: &Env,
         reporter: &mut Reporter,
     ) {
-        let Some(leftover) = self.state.leftover(&id).filter(|_| env.rules.kept_keys) else { return };
-        let offer = offer_after(&leftover.call, step, miss);
+        let Some(leftover) = self.state.leftover(&id) else { return };
+        let offer = offer_after(&leftover.call, step, miss, env);
         if offer != leftover.call.offer {
             let (role, id) = id;
             self.decide(Decision::Assess { role, note: DoubtNote::Offer { id, offer } }, env, reporter);
@@ -141,11 +148,28 @@ impl CallLog {
             }
         }
         if let Some((key, earlier, offer)) = equal.into_iter().min_by_key(|(_, call, _)| call.position) {
+            if offer.guard == Guard::Crash && env.stop.is_none() {
+                let (key, offer) = (key.clone(), Some(KeyOffer { state: OfferState::Disputed, ..offer }));
+                self.pause = Some(describe_repeat(request, &key, env));
+                self.decide(Decision::Offer { role, key, offer }, env, reporter);
+                return false;
+            }
+            let guard = if offer.guard == Guard::Crash { Guard::Unknown } else { offer.guard };
             let call = &mut request.call;
             call.origin = Some(earlier.origin.clone().unwrap_or_else(|| key.clone()));
             call.execution.clone_from(&earlier.execution);
-            call.doubt = (offer.guard != Guard::Unknown).then_some(Doubt::Unknown(1));
-            call.offer = Some(KeyOffer { state: OfferState::Held, ..offer });
+            call.offer = Some(KeyOffer { state: OfferState::Held, guard, ..offer });
+            if earlier.keeps_unsent_key() {
+                call.doubt = Some(Doubt::Failed(1));
+            } else if guard != Guard::Unknown {
+                call.doubt = Some(Doubt::Unknown(1));
+                let text = format!(
+                    "{} keeps the idempotency key of an equal call whose outcome is unknown, so the two have one effect\n\
+                     hint: if it is no retry, pass an argument that tells the calls apart, such as a number",
+                    call.describe()
+                );
+                reporter.log(role, "warning", text, env);
+            }
             return true;
         }
         // The step or its role may have changed an argument since, for example to count the attempts.
@@ -166,9 +190,27 @@ impl CallLog {
     }
 }
 
+/// The arguments of `session repair` that give the step with this key its result.
+fn repair_arguments(request: &Request, key: &str, env: &Env) -> String {
+    let (role, key) = (shell_word(env.network.role_name(request.role)), shell_word(key));
+    with_flags(&env.id_for_shell(), &format!("--role {role} --step {key} --result JSON"))
+}
+
+fn describe_repeat(request: &Request, earlier: &str, env: &Env) -> String {
+    let (id, role, repair) =
+        (env.id_for_shell(), env.network.role_name(request.role), repair_arguments(request, earlier, env));
+    format!(
+        "role `{role}` calls {} again after a crash has interrupted it, so its effect could happen twice\n\
+         hint: ask your provider about the earlier call. `rekindle session resume {id}` runs the step again, and \
+         `rekindle session repair {repair}` gives the earlier call its result instead; to avoid this, declare the step \
+         idempotent or read-only, or give it a lookup",
+        request.call.describe()
+    )
+}
+
 fn describe_dispute(request: &Request, earlier: &str, env: &Env) -> String {
-    let (id, role, key) = (env.id_for_shell(), env.network.role_name(request.role), shell_word(earlier));
-    let repair = with_flags(&id, &format!("--role {} --step {key} --result JSON", shell_word(role)));
+    let (id, role, repair) =
+        (env.id_for_shell(), env.network.role_name(request.role), repair_arguments(request, earlier, env));
     format!(
         "role `{role}` calls {} after an earlier call has failed but may have taken effect, and the two cannot be compared; a retry \
          needs that call's idempotency key, and any other call needs a new one\n\

@@ -140,6 +140,7 @@ impl CallLog {
                 | Decision::Draw { .. }
                 | Decision::Receipt { .. }
                 | Decision::Offer { .. }
+                | Decision::Unclear { .. }
                 | Decision::Unkeyed { is_leftover: false, .. },
             )
             | Change::Stage

@@ -24,7 +24,7 @@ fn digest_of(text: String) -> u64 {
 
 pub(crate) fn step(track: &Track, step: &Step, execution: String) -> Call {
     let detail = StepDetail {
-        is_idempotent: step.call.as_ref().map_or(!step.begin, |it| it.idempotent),
+        is_idempotent: step.is_idempotent(),
         has_compensation: step.is_compensable(),
         compensates: step.compensates,
         ..StepDetail::default()

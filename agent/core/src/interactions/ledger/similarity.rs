@@ -26,7 +26,7 @@ impl Offers {
     pub(crate) fn of(state: &Rollbacks) -> Self {
         let mut offers = Offers::default();
         for (role, effects) in state.effects.pairs() {
-            effects.doubted().for_each(|(key, call)| offers.note(*role, key, call));
+            effects.offering().for_each(|(key, call)| offers.note(*role, key, call));
         }
         offers
     }

@@ -318,6 +318,7 @@ impl StepLog {
         let run = ToWorker::Run {
             request: step.request,
             unknown,
+            lookup: (unknown || instance.unknown_steps.contains(step.attempt.step())) && !step.is_idempotent(),
             timed_out,
             reruns,
             execution,

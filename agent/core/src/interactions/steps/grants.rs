@@ -152,6 +152,7 @@ pub(crate) fn restore_step(instance: &mut Instance, grant: &StepGrant, call: Opt
         compensates,
         grace_ms,
         timeout_ms: None,
+        sequel: <_>::default(),
         call: call.map(info).map(Box::new),
         shown: call.map_or_default(|call| call.shown.clone()),
         limited: None,

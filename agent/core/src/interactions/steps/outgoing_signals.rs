@@ -14,6 +14,7 @@ use rekindle_wire::frames::{CallInfo, PostInfo};
 use rekindle_wire::outcomes::{Cause, Miss};
 use serde_json::json;
 
+use super::grades::Graded;
 use super::verdicts::Completion;
 use crate::journal::{Env, Reporter, Track, Violation, digest};
 
@@ -70,7 +71,7 @@ pub(crate) fn completion(receipt: Receipt, attempt: u32) -> Completion {
             };
             let data = json!({"code": code, "message": message, "retry": retry}).to_string().into();
             // A refusal leaves no doubt.
-            let miss = Miss { cause: Cause::Terminal, lookup: None, retry, pause: false, keyed: false, delay_ms: None };
+            let miss = Graded::of(&Miss { cause: Cause::Terminal, retry, ..Miss::default() }, false);
             ((Verdict::Error, Some(miss)), Payload { content_type: REFUSAL.to_owned(), data }, message)
         }
     };

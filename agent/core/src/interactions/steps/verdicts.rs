@@ -5,20 +5,21 @@ use std::collections::BTreeSet;
 
 use rekindle_model::ids::EntryTime;
 use rekindle_model::interactions::effects::Call;
-use rekindle_model::interactions::ledger::{Decision, Doubt, DoubtNote, LeftoverId, OfferState};
+use rekindle_model::interactions::ledger::{Decision, Doubt, DoubtNote, LeftoverId, OfferState, UnclearStep};
 use rekindle_model::journal::{Attempt, Event, StepOutcome, Verdict};
 use rekindle_model::session::steps::Reruns;
 use rekindle_model::values::payload::Payload;
 use rekindle_protocol::image::RoleId;
-use rekindle_wire::outcomes::{Cause, Lookup, Miss};
+use rekindle_wire::outcomes::{Cause, Lookup};
 
+use super::grades::{Grade, Graded};
 use crate::interactions::instance::Step;
 use crate::interactions::ledger::describe;
 use crate::interactions::{CallLog, Instance};
 use crate::journal::{Env, Reporter, Track};
 
 /// The `outcome` and the `failure` of a `complete` frame.
-pub(crate) type Reported = (Verdict, Option<Miss>);
+pub(crate) type Reported = (Verdict, Option<Graded>);
 
 /// What a `complete` frame says about an attempt.
 pub(crate) struct Completion {
@@ -31,14 +32,14 @@ pub(crate) struct Completion {
 }
 
 /// The verdict that the role sees. After [`Verdict::Unknown`], its next attempt asks the lookup first.
-pub(crate) fn of_attempt(step: &Step, reported: Reported, env: &Env) -> Verdict {
+pub(crate) fn of_attempt(step: &Step, reported: Reported) -> Verdict {
     match reported {
         (Verdict::Error | Verdict::Unknown, Some(miss)) => {
-            let is_idempotent = step.call.as_ref().map_or(!step.begin, |call| call.idempotent);
+            let is_idempotent = step.is_idempotent();
             match (miss.cause, miss.lookup) {
                 (Cause::Interrupted, _) | (_, Some(Lookup::Failed)) => Verdict::Unknown,
-                (Cause::TimedOut, Some(_)) if !is_idempotent => Verdict::Unknown,
-                (Cause::Unsure, Some(_)) if !is_idempotent && env.rules.kept_keys => Verdict::Unknown,
+                (Cause::Unstorable, _) => Verdict::Error,
+                (_, Some(_)) if miss.grade == Grade::Lost && !is_idempotent => Verdict::Unknown,
                 _ => Verdict::Error,
             }
         }
@@ -54,46 +55,54 @@ pub(crate) fn of_attempt(step: &Step, reported: Reported, env: &Env) -> Verdict 
 pub(crate) fn of_settlement(reported: Reported) -> Verdict {
     match reported {
         (verdict @ Verdict::Ok, _) | (verdict, None) => verdict,
-        (_, Some(miss)) if miss.lookup == Some(Lookup::Empty) || is_refusal(miss) => Verdict::Error,
+        (_, Some(miss)) if miss.lookup == Some(Lookup::Empty) || miss.is_final_refusal() => Verdict::Error,
         _ => Verdict::Unknown,
     }
 }
 
-fn is_refusal(miss: Miss) -> bool {
-    miss.cause == Cause::Terminal && miss.lookup != Some(Lookup::Failed)
-}
-
 /// The doubt after the attempt with this number. A worker that reports no facts leaves none, as in its release.
-fn doubt_after(miss: Option<Miss>, was_unknown: bool, number: u32) -> Option<Doubt> {
-    let miss = miss.filter(|miss| !is_refusal(*miss))?;
+///
+/// A later error says nothing about an earlier lost attempt, so that doubt stays.
+fn doubt_after(miss: Option<Graded>, was_unknown: bool, step: &Step, env: &Env) -> Option<Doubt> {
+    let (miss, number) = (miss.filter(|miss| !miss.is_final_refusal())?, step.attempt.number);
     let stays_unknown = match miss.lookup {
         Some(Lookup::Failed) => true,
         Some(Lookup::Empty) => false,
         Some(Lookup::Unused) | None => was_unknown,
     };
-    if stays_unknown || miss.cause != Cause::Raised {
-        Some(Doubt::Unknown(number))
-    } else {
-        miss.retry.then_some(Doubt::Raised(number))
+    match miss.grade {
+        _ if stays_unknown => Some(Doubt::Unknown(number)),
+        Grade::Lost => Some(Doubt::Unknown(number)),
+        Grade::Refused | Grade::Unclear if env.rules.grades => {
+            (miss.retry || keeps_unsent_key(step, miss)).then_some(Doubt::Failed(number))
+        }
+        Grade::Refused | Grade::Unclear | Grade::Ungraded => miss.retry.then_some(Doubt::Raised(number)),
     }
 }
 
+/// Whether an equal call keeps the step's key although the step is not in doubt.
+pub(crate) fn keeps_unsent_key(step: &Step, miss: Graded) -> bool {
+    miss.grade == Grade::Unclear && miss.unsent && step.is_idempotent()
+}
+
 impl CallLog {
-    /// Records the doubt that a failed attempt leaves. `is_displaced` is set if a cut has passed the attempt while it ran.
+    /// Records what a failed attempt leaves. `is_displaced` is set if a cut has passed the attempt while it ran.
+    /// Returns whether the step is in doubt.
     pub(crate) fn assess(
         &mut self,
         (track, step): (&Track, &Step),
-        miss: Option<Miss>,
+        miss: Option<Graded>,
         is_displaced: bool,
         env: &Env,
         reporter: &mut Reporter,
-    ) {
+    ) -> bool {
         let (role, key) = (track.role, step.attempt.step());
         let was_interrupted = step.granted.is_some_and(|grant| grant.unknown);
-        let after = |was_unknown: bool| doubt_after(miss, was_unknown || was_interrupted, step.attempt.number);
-        if is_displaced && self.call(role, key).is_none() {
+        let after = |was_unknown: bool| doubt_after(miss, was_unknown || was_interrupted, step, env);
+        let is_unclear = miss.is_some_and(|miss| miss.grade == Grade::Unclear) && !step.is_readonly();
+        let doubt = if is_displaced && self.call(role, key).is_none() {
             let Some((id, leftover)) = self.last_displaced(role, key).filter(|(_, it)| it.call.is_effect()) else {
-                return;
+                return false;
             };
             let id = id.clone();
             let doubt = after(leftover.call.is_unknown());
@@ -104,22 +113,55 @@ impl CallLog {
             if let Some(miss) = miss {
                 self.assess_offer_of_leftover((role, id), step, miss, env, reporter);
             }
-            return;
+            doubt
+        } else {
+            let doubt = after(self.call(role, key).is_some_and(Call::is_unknown));
+            if doubt.is_some() || is_unclear {
+                self.ensure_call(track, step, reporter);
+            }
+            self.set_doubt(role, key, doubt, env, reporter);
+            if let Some(miss) = miss {
+                self.assess_offer(role, step, miss, env, reporter);
+            }
+            doubt
+        };
+        let is_unknown = matches!(doubt, Some(Doubt::Unknown(_)));
+        if is_unknown || is_unclear {
+            self.set_unclear((role, key), is_displaced, !is_unknown, env, reporter);
         }
-        let doubt = after(self.call(role, key).is_some_and(Call::is_unknown));
-        if doubt.is_some() {
-            self.ensure_call(track, step, reporter);
+        is_unknown || matches!(doubt, Some(Doubt::Raised(_)))
+    }
+
+    /// Records that a step has become unclear, or that a success or a doubt has ended that.
+    pub(crate) fn set_unclear(
+        &mut self,
+        (role, key): (RoleId, &str),
+        is_displaced: bool,
+        is_unclear: bool,
+        env: &Env,
+        reporter: &mut Reporter,
+    ) {
+        let leftover = || self.last_displaced(role, key).filter(|_| is_displaced).map(|(_, it)| &it.call);
+        let Some(call) = self.call(role, key).or_else(leftover).filter(|call| call.is_effect()) else { return };
+        if self.state.effects_of(role).is_some_and(|effects| effects.is_unclear(|| call.id(key))) != is_unclear {
+            let (name, arguments) = (call.name.clone(), call.shown.clone());
+            let step =
+                is_unclear.then(|| Box::new(UnclearStep { key: key.to_owned(), name, arguments, is_passed: false }));
+            self.decide(Decision::Unclear { role, id: call.id(key), step }, env, reporter);
         }
-        self.set_doubt(role, key, doubt, env, reporter);
-        if let Some(miss) = miss {
-            self.assess_offer(role, step, miss, env, reporter);
+    }
+
+    /// The settlement of a leftover also accounts for its earlier attempts.
+    pub(crate) fn settle_unclear(&mut self, (role, id): (RoleId, &str), env: &Env, reporter: &mut Reporter) {
+        if self.state.effects_of(role).is_some_and(|effects| effects.is_unclear(|| id.to_owned())) {
+            self.decide(Decision::Unclear { role, id: id.to_owned(), step: None }, env, reporter);
         }
     }
 
     /// The failure that answers a retry which the step had used up before a rollback. A claim answers only its first attempt.
     pub(crate) fn spent_retry(&self, track: &Track, attempt: &Attempt) -> Option<StepOutcome> {
         let call = self.call(track.role, attempt.step()).filter(|it| attempt.number > 1 && !it.is_idempotent())?;
-        call.doubted_attempt().filter(|last| call.has_claimed_outcome() && attempt.number <= *last)?;
+        call.failed_attempt().filter(|last| call.has_claimed_outcome() && attempt.number <= *last)?;
         let failure =
             track.events().iter().filter_map(Event::outcome).rfind(|it| it.attempt.step() == attempt.step())?;
         Some(StepOutcome { attempt: attempt.clone(), ..failure.clone() })
@@ -140,10 +182,20 @@ impl CallLog {
         reporter: &mut Reporter,
     ) {
         self.set_offer(role, attempt.step(), OfferState::Held, env, reporter);
+        let is_unrecorded_retry = |call: &Call| {
+            matches!(call.doubt, Some(Doubt::Failed(_)))
+                && call.is_idempotent()
+                && !call.has_compensation()
+                && attempt.number > 1
+        };
         if was_called && attempt.number == 1 {
             self.suspect(role, attempt, env, reporter);
         } else if self.call(role, attempt.step()).is_some_and(|call| call.doubt == Some(Doubt::Detached)) {
             self.set_doubt(role, attempt.step(), None, env, reporter);
+        } else if self.call(role, attempt.step()).is_some_and(is_unrecorded_retry) {
+            // Nothing else shows a stop that this attempt may have run.
+            self.set_doubt(role, attempt.step(), Some(Doubt::Raised(attempt.number)), env, reporter);
+            reporter.mark_choice();
         }
     }
 

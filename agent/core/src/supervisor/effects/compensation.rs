@@ -14,11 +14,12 @@ use rekindle_model::values::payload::{Payload, truncated};
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_wire::frames::{FromWorker, Restart, RestartKind, Settle, ToWorker};
-use rekindle_wire::outcomes::Cause;
 
 use super::{discrepancies, losses};
 use crate::interactions::CallLog;
+use crate::interactions::steps::grades::{Grade, Graded};
 use crate::interactions::steps::verdicts;
+use crate::interactions::stopping::compensations;
 use crate::journal::{Env, Recorder, Reporter, Track, Violation};
 use crate::supervisor::role::{Compensation, backoff};
 use crate::supervisor::{Duty, Failure, Lifecycle, NEVER, Role, Slot, Stores};
@@ -183,7 +184,8 @@ pub(crate) fn accept(
         FromWorker::Done { compensations: true, .. } => {
             role.instance.outbox.write(ToWorker::Cancel { reason: "the role was rolled back".to_owned() });
         }
-        FromWorker::Step { request, timeout_ms, .. } => {
+        FromWorker::Compensable { orders, more } => compensations::accept(&mut role.instance, orders, !more),
+        FromWorker::Step { request, timeout_ms, begin, call, .. } => {
             // The deadline comes before the worker gives up a run that has timed out, which a second run must not overtake.
             let may_time_out = timeout_ms.is_some() && matches!(duty, Duty::Settle(_));
             let is_doubted = is_doubt(track.role, &key, calls);
@@ -194,6 +196,7 @@ pub(crate) fn accept(
             let run = ToWorker::Run {
                 request,
                 unknown: matches!(duty, Duty::Settle(_)),
+                lookup: matches!(duty, Duty::Settle(_)) && call.map_or(begin, |call| !call.idempotent),
                 timed_out: false,
                 reruns: 0,
                 execution,
@@ -211,11 +214,14 @@ pub(crate) fn accept(
             if unkeyed {
                 calls.note_unkeyed(track.role, &key, true, env, reporter);
             }
+            let failure = failure.map(|miss| Graded::of(&miss, env.rules.grades));
             let verdict = verdicts::of_settlement((outcome, failure));
             let has_succeeded =
                 calls.state.leftover(&(track.role, key.clone())).is_some_and(|it| it.success().is_some());
             let error = truncated(error.unwrap_or_default());
-            if let Some(number) = raised.filter(|_| failure.is_some_and(|miss| miss.cause == Cause::Raised)) {
+            if let Some(number) =
+                raised.filter(|_| failure.is_some_and(|miss| miss.grade != Grade::Lost && !miss.is_final_refusal()))
+            {
                 calls.reassess((track.role, key.clone()), Doubt::Raised(number), env, reporter);
             }
             match (duty, verdict) {
@@ -235,6 +241,7 @@ pub(crate) fn accept(
                     }
                     let finding = if verdict == Verdict::Ok { "has taken effect" } else { "has had no effect" };
                     reporter.log(track.role, "info", format!("step `{name}` was interrupted, and {finding}"), env);
+                    calls.settle_unclear((track.role, &key), env, reporter);
                     if verdict == Verdict::Ok {
                         let (attempt, order) =
                             (Attempt { key: format!("{key}/{number}"), name, number }, calls.next_order());
@@ -251,7 +258,7 @@ pub(crate) fn accept(
                         calls.change(Change::Forget { role: track.role, key }, reporter);
                     }
                 }
-                _ => return Some(Failure::Exception { error, traceback: String::new() }),
+                _ => return Some(Failure::of(error)),
             }
             reporter.mark_choice();
             end(role, track, env);

@@ -1,5 +1,5 @@
 //! Pauses a session that is about to complete although no code has taken the result of a reversible step, such as a booking beside the
-//! failed branch of a `gather`. Once an operator resumes it, the steps that they have not kept go to [`compensation`].
+//! failed branch of a `gather`. Once an operator resumes it, the steps that they want undone go to [`compensation`].
 
 use std::collections::BTreeSet;
 
@@ -64,13 +64,16 @@ fn describe(steps: &[(RoleId, &String, &Untaken)], env: &Env) -> String {
     let mut shown: Vec<String> = steps.iter().take(SHOWN_STEPS).map(describe_step).collect();
     shown.extend((steps.len() > SHOWN_STEPS).then(|| format!("{} more", steps.len() - SHOWN_STEPS)));
     let names: BTreeSet<&str> = steps.iter().map(|(.., step)| step.call.name.as_str()).collect();
-    let flags: Vec<String> = names.iter().map(|name| format!("--keep {}", shell_word(name))).collect();
-    let id = env.id_for_shell();
+    let resume = |flag: &str| {
+        let flags: Vec<String> = names.iter().map(|name| format!("{flag} {}", shell_word(name))).collect();
+        with_flags(&env.id_for_shell(), &flags.join(" "))
+    };
     format!(
         "the session is about to complete, but no code has taken the result of {}\n\
-         hint: `rekindle session resume {id}` compensates what no code has taken, and `rekindle session resume {}` keeps it; \
+         hint: `rekindle session resume {}` compensates it, and `rekindle session resume {}` keeps it; \
          to avoid this, wait for every concurrent call, and use or undo its result",
         shown.join(", "),
-        with_flags(&id, &flags.join(" "))
+        if env.rules.untaken_choices { resume("--undo") } else { env.id_for_shell() },
+        resume("--keep")
     )
 }

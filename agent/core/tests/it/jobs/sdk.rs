@@ -187,6 +187,7 @@ impl Ctx {
                 call: None,
                 preview: None,
                 limit: None,
+                backoff: None,
             },
             &Value::Null,
         );
@@ -259,6 +260,7 @@ impl Ctx {
                     call: None,
                     preview: None,
                     limit: None,
+                    backoff: None,
                 },
                 &Value::Null,
             );

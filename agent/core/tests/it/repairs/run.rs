@@ -313,8 +313,13 @@ impl Run {
         let answers = signals.chain(["callback".to_owned(), REPLY.to_owned()]);
         let choices =
             self.choose(answers.filter(|it| refusal.to_string().contains(&format!("`--keep {it}`"))).collect());
-        let command =
-            Command::ResumeRepair(Box::new(ResumeRepair { id: id(SESSION), undone: Vec::new(), choices, confirmed }));
+        let command = Command::ResumeRepair(Box::new(ResumeRepair {
+            id: id(SESSION),
+            undone: Vec::new(),
+            choices,
+            confirmed,
+            undo: Vec::new(),
+        }));
         self.cluster.apply(command).map(drop).map_err(|second| format!("`{reason}` is followed by `{second}`"))
     }
 

@@ -55,6 +55,7 @@ macro_rules! require {
 impl Evidence<'_> {
     pub(super) fn judge(&self) -> Result<(), String> {
         self.check_surplus()?;
+        self.check_unclear()?;
         self.check_discrepancies()?;
         if self.status == Status::Cancelled && self.client.has_cancelled {
             return if self.is_edition_3 { self.check_cleanups() } else { Ok(()) };
@@ -75,7 +76,24 @@ impl Evidence<'_> {
 
     fn reports(&self, effect: &Effect) -> usize {
         let arguments = format!("({})", effect.request.text);
-        self.details.orphaned.iter().filter(|it| it.arguments == arguments || it.name == effect.key).count()
+        self.orphans().filter(|it| it.arguments == arguments || it.name == effect.key).count()
+    }
+
+    fn orphans(&self) -> impl Iterator<Item = &AffectedStep> {
+        self.details.orphaned.iter().filter(|it| it.fate != Fate::Unclear)
+    }
+
+    /// The count of unclear steps covers those that have acted, and includes no step that was refused or has succeeded.
+    fn check_unclear(&self) -> Result<(), String> {
+        let Evidence { outside, details, .. } = self;
+        let listed: u64 = details.orphaned.iter().filter(|it| it.fate == Fate::Unclear).map(|it| it.count).sum();
+        let is_unreported = |it: &&Effect| !it.is_undone && self.reports(it) + self.rewinds(it) == 0;
+        let acted = outside.effects.iter().filter(|it| outside.is_unclear(it)).filter(is_unreported).count();
+        require!(listed >= acted as u64, "an unclear effect stays without a report: {:?}", outside.unclear);
+        // A fault may hide a success from the agent.
+        let open = outside.unclear.iter().filter(|key| self.has_faults || !outside.repeated.contains(*key)).count();
+        require!(listed <= open as u64, "a report of an unclear step is needless: {:?}", details.orphaned);
+        Ok(())
     }
 
     /// How often a rewind has named an equal call as one that it does not compensate.
@@ -92,7 +110,8 @@ impl Evidence<'_> {
 
     /// Every effect belongs to the final run, or is compensated, or is reported.
     fn check_surplus(&self) -> Result<(), String> {
-        let standing = || self.outside.effects.iter().enumerate().filter(|(_, effect)| !effect.is_undone);
+        let is_standing = |effect: &Effect| !effect.is_undone && !self.outside.is_unclear(effect);
+        let standing = || self.outside.effects.iter().enumerate().filter(|(_, effect)| is_standing(effect));
         let is_cancelled = self.status == Status::Cancelled;
         for (at, effect) in standing() {
             let action = effect.request.action;
@@ -167,8 +186,8 @@ impl Evidence<'_> {
     }
 
     fn check_discrepancies(&self) -> Result<(), String> {
-        let Evidence { outside, client, details, .. } = self;
-        let (lost, orphaned): (Vec<_>, Vec<_>) = details.orphaned.iter().partition(|it| it.name == "callback");
+        let Evidence { outside, client, .. } = self;
+        let (lost, orphaned): (Vec<_>, Vec<_>) = self.orphans().partition(|it| it.name == "callback");
         require!(lost.len() <= client.deliveries, "a callback is reported without a delivery: {lost:?}");
         for reason in &client.pauses {
             if reason.contains("callback that had been delivered") {

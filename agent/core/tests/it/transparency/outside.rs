@@ -83,6 +83,12 @@ pub(super) struct Outside {
     pub(super) webhooks: Vec<usize>,
     /// The requests whose first attempts have failed.
     pub(super) failed: BTreeSet<String>,
+    /// The workers report no facts about errors, and themselves decide lookups and the order of compensations.
+    pub(super) speaks_protocol_2: bool,
+    /// The keys of the attempts that have failed with an unclear error.
+    pub(super) unclear: BTreeSet<String>,
+    /// The keys of the attempts that have succeeded.
+    pub(super) repeated: BTreeSet<String>,
     /// Frames carry indexes into these three lists in place of encoded values.
     pub(super) requests: Vec<Request>,
     pub(super) messages: Vec<Past>,
@@ -125,6 +131,11 @@ impl Outside {
         self.posts.get_or_insert_default().insert(number, effect);
     }
 
+    /// Whether only an attempt with an unclear error has had this effect. Nothing may undo it then.
+    pub(super) fn is_unclear(&self, effect: &Effect) -> bool {
+        effect.has_raised && self.unclear.contains(&effect.key)
+    }
+
     pub(super) fn look_up(&self, key: &str) -> Option<usize> {
         self.effects.iter().position(|effect| effect.key == key)
     }
@@ -159,8 +170,8 @@ impl Outside {
     }
 
     pub(super) fn undo(&mut self, effect: usize) {
-        let rests_on_it =
-            |it: &&Effect| it.request.action.kind == Kind::Book && !it.is_undone && it.request.after.contains(&effect);
+        let stands = |it: &Effect| it.request.action.kind == Kind::Book && !it.is_undone && !self.is_unclear(it);
+        let rests_on_it = |it: &&Effect| stands(it) && it.request.after.contains(&effect);
         if let Some(later) = self.effects.iter().find(rests_on_it) {
             self.violations.push(format!("an effect is compensated before a later one: {effect} before {later:?}"));
         }

@@ -80,8 +80,14 @@ pub(super) fn generate(seed: u64, templates: &[Template]) -> (Program, Scenario)
         at += random.random_range(1..=gap);
         faults.push((at, fault(scripts.len(), random)));
     }
-    let scenario =
-        Scenario { pauses_on_orphan: random.random(), variations, faults, schedule: Some(seed), ..Scenario::default() };
+    let scenario = Scenario {
+        pauses_on_orphan: random.random(),
+        speaks_protocol_2: seed % 4 == 1,
+        variations,
+        faults,
+        schedule: Some(seed),
+        ..Scenario::default()
+    };
     (Program { specs: template.specs.clone(), scripts, blocks }, scenario)
 }
 

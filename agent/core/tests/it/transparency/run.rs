@@ -50,9 +50,11 @@ pub(super) enum Fault {
 }
 
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Scenario {
     pub(super) pauses_on_orphan: bool,
     pub(super) is_edition_3: bool,
+    pub(super) speaks_protocol_2: bool,
     /// Mails are signals to another session.
     pub(super) posts: bool,
     pub(super) variations: Vec<Variation>,
@@ -151,7 +153,11 @@ impl<'a> Run<'a> {
             cluster,
             child_host: None,
             children: VecDeque::new(),
-            outside: Outside { posts: scenario.posts.then(BTreeMap::new), ..Outside::default() },
+            outside: Outside {
+                posts: scenario.posts.then(BTreeMap::new),
+                speaks_protocol_2: scenario.speaks_protocol_2,
+                ..Outside::default()
+            },
             receiver,
             client: Client::default(),
             frames: 0,

@@ -9,7 +9,7 @@ use rekindle_model::interactions::signature::{Argument, Signature};
 use rekindle_model::journal::{BACKOFF_KEY, Verdict};
 use rekindle_model::values::payload::JSON;
 use rekindle_wire::frames::{CallInfo, FromWorker, LedgerInfo, Take, ToWorker, Undo};
-use rekindle_wire::outcomes::{Cause, LateSuccess, Lookup, Miss};
+use rekindle_wire::outcomes::{Cause, ErrorFacts, LateSuccess, Lookup, Miss};
 
 use super::outside::{Life, Outside, Path, Request, intern, merge};
 use super::program::{Action, Block, Kind, Program, Stage, Trouble, Variation};
@@ -63,6 +63,7 @@ enum Pending {
 /// A step that has been told to run.
 pub(super) struct Running {
     request: u64,
+    looks_up: bool,
     is_in_doubt: bool,
     execution: String,
     key: Option<String>,
@@ -144,8 +145,8 @@ impl Instance {
                 self.name.clone_from(&role);
                 self.start(&role, undo, context);
             }
-            ToWorker::Run { request, unknown, execution, key, early, .. } => {
-                self.running.push(Running { request, is_in_doubt: unknown, execution, key, early });
+            ToWorker::Run { request, unknown, lookup, execution, key, early, .. } => {
+                self.running.push(Running { request, looks_up: lookup, is_in_doubt: unknown, execution, key, early });
             }
             ToWorker::Cancel { .. } if self.expects_stop && !self.has_returned => {
                 context.outside.violations.push("a role of edition 3 is cancelled before its cleanup".to_owned());
@@ -156,8 +157,9 @@ impl Instance {
                 context.outside.known_to_cleanup.extend(self.life.outcomes.iter().map(|(_, effect)| *effect));
                 self.note_end(context.outside);
                 self.emit(FromWorker::Cancelled, "");
-                self.compensate();
+                self.continue_compensations(true, context.outside);
             }
+            ToWorker::Compensate { order } => self.compensate(order),
             ToWorker::Stop { .. } => self.stop(context.outside),
             ToWorker::Message { request, .. } | ToWorker::Signal { request, .. } | ToWorker::Fired { request, .. }
                 if self.ignored.remove(&request) => {}
@@ -257,23 +259,29 @@ impl Instance {
         let key = format!("{role}:{key}@{}", running.execution);
         let (action, settles) = (request.action, self.ledger.settle.is_some());
         if settles && !action.is_idempotent() {
-            let nothing = Miss {
-                cause: Cause::Raised,
-                lookup: Some(Lookup::Empty),
-                retry: false,
-                pause: false,
-                keyed: true,
-                delay_ms: None,
-            };
+            let nothing = Miss { cause: Cause::Raised, lookup: Some(Lookup::Empty), keyed: true, ..Miss::default() };
             return outside.look_up(&key).map_or((0, Some(nothing)), |effect| (effect, None));
         }
         let retry = !action.is_given_up();
         let trouble =
             action.trouble.filter(|_| if retry { outside.failed.insert(request.text.clone()) } else { !settles });
-        let looks_up = running.is_in_doubt || (*attempt > 1 && action.trouble == Some(Trouble::Slow));
+        let looks_up = if outside.speaks_protocol_2 {
+            running.is_in_doubt || (*attempt > 1 && action.trouble == Some(Trouble::Slow))
+        } else {
+            running.looks_up
+        };
         let lookup = (!action.is_idempotent()).then_some(if looks_up { Lookup::Empty } else { Lookup::Unused });
         let raises = matches!(trouble, Some(Trouble::Flaky | Trouble::Reset));
+        let is_refused = trouble == Some(Trouble::Flaky) && action.number % 2 == 0;
+        let is_graded = raises && !outside.speaks_protocol_2;
+        if is_graded && !is_refused && action.kind != Kind::Read {
+            outside.unclear.insert(key.clone());
+        } else if trouble.is_none() {
+            outside.repeated.insert(key.clone());
+        }
+        let error = ErrorFacts { status: Some(if is_refused { 429 } else { 500 }), ..ErrorFacts::default() };
         let failure = trouble.map(|trouble| Miss {
+            errors: is_graded.then_some(error).into_iter().collect(),
             cause: match trouble {
                 Trouble::Flaky | Trouble::Reset => Cause::Raised,
                 Trouble::Slow | Trouble::Lost | Trouble::Late => Cause::TimedOut,
@@ -281,9 +289,8 @@ impl Instance {
             },
             lookup,
             retry: retry && trouble != Trouble::Unanswered,
-            pause: false,
             keyed: true,
-            delay_ms: None,
+            ..Miss::default()
         });
         if trouble == Some(Trouble::Flaky) {
             return (0, failure);
@@ -335,7 +342,7 @@ impl Instance {
     fn answer(&mut self, id: u64, order: u64, body: &[u8], context: &mut Context<'_>) {
         let outside = &mut *context.outside;
         match self.pending.remove(&id).expect("a pending request") {
-            Pending::Undo(_) => return self.compensate(),
+            Pending::Undo(_) => return self.continue_compensations(false, outside),
             Pending::Message => {
                 let (own, its) = (&mut self.life.past, &outside.messages[number(body)]);
                 merge(&mut own.effects, &its.effects);
@@ -644,16 +651,27 @@ impl Instance {
             grace_ms: None,
             timeout_ms: None,
             limit: None,
+            backoff: None,
         };
         self.emit(step, &body);
     }
 
-    fn compensate(&mut self) {
-        if let Some((order, (effect, key))) = self.life.compensations.pop_last() {
-            return self.step(Pending::Undo(effect), (&format!("undo/{key}"), 1), None, Some(order));
+    fn continue_compensations(&mut self, is_first: bool, outside: &Outside) {
+        let orders: Vec<u64> = self.life.compensations.keys().copied().collect();
+        match orders.last() {
+            Some(newest) if outside.speaks_protocol_2 => self.compensate(*newest),
+            Some(_) if is_first => self.emit(FromWorker::Compensable { orders, more: false }, ""),
+            Some(_) => {}
+            None => {
+                self.is_gone = true;
+                self.emit(FromWorker::Done { content_type: None, compensations: false, error: None }, "");
+            }
         }
-        self.is_gone = true;
-        self.emit(FromWorker::Done { content_type: None, compensations: false, error: None }, "");
+    }
+
+    fn compensate(&mut self, order: u64) {
+        let (effect, key) = self.life.compensations.remove(&order).expect("a compensation that has not run");
+        self.step(Pending::Undo(effect), (&format!("undo/{key}"), 1), None, Some(order));
     }
 
     fn finish(&mut self, outside: &mut Outside) {

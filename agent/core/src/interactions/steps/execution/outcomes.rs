@@ -9,13 +9,14 @@ use rekindle_model::values::payload::{Payload, truncated};
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_wire::frames::ToWorker;
+use rekindle_wire::outcomes::IN_DOUBT;
 
 use super::StepLog;
 use crate::interactions::instance::{Interest, Step, StepTag};
 use crate::interactions::matching::forecasts;
 use crate::interactions::steps::pipelining;
 use crate::interactions::steps::verdicts::{self, Completion};
-use crate::interactions::stopping::abandonment;
+use crate::interactions::stopping::{abandonment, compensations};
 use crate::interactions::{Action, CallLog, FailedStep, Instance};
 use crate::journal::{Env, Reporter, Track, Violation};
 
@@ -45,7 +46,7 @@ impl StepLog {
         reporter: &mut Reporter,
         calls: &mut CallLog,
         request: u64,
-        Completion { facts, value, error, preview, seen_at }: Completion,
+        Completion { facts, mut value, error, preview, seen_at }: Completion,
     ) -> Result<(), Violation> {
         let running = instance.steps.find(StepTag::Request(request)).filter(|at| instance.steps[*at].granted.is_some());
         let unknown = || Violation::Frame("it completed a step that it was not told to run".to_owned());
@@ -55,10 +56,12 @@ impl StepLog {
         if !instance.is_rolled_back {
             calls.check_supplied((track.role, &step.attempt), facts, &error)?;
         }
-        let verdict = verdicts::of_attempt(&step, facts, env);
+        let verdict = verdicts::of_attempt(&step, facts);
         // A report may end between two records, so a doubt precedes its outcome, and a success precedes the end of a doubt.
-        if verdict != Verdict::Ok {
-            calls.assess((track, &step), facts.1, instance.is_rolled_back, env, reporter);
+        let is_in_doubt =
+            verdict != Verdict::Ok && calls.assess((track, &step), facts.1, instance.is_rolled_back, env, reporter);
+        if is_in_doubt && facts.1.is_some_and(|miss| miss.settles_itself) && !value.content_type.is_empty() {
+            value.content_type.push_str(IN_DOUBT);
         }
         if verdict == Verdict::Unknown && !instance.is_rolled_back {
             calls.ensure_call(track, &step, reporter);
@@ -92,6 +95,9 @@ impl StepLog {
                 .filter(|(_, it)| it.open.is_some() || it.is_in_doubt());
             if let Some(id) = leftover.map(|(id, _)| id.clone()) {
                 calls.complete(track.role, &id, outcome, reporter);
+                if verdict == Verdict::Ok {
+                    calls.set_unclear((track.role, step.attempt.step()), true, false, env, reporter);
+                }
                 if Mutant::CompensationLost.is_injected() {
                     calls.change(Change::Forget { role: track.role, key: id }, reporter);
                 }
@@ -101,11 +107,15 @@ impl StepLog {
         reporter.record(track, Event::Step(Box::new(outcome.clone())));
         if verdict == Verdict::Ok {
             calls.set_doubt(track.role, step.attempt.step(), None, env, reporter);
+            calls.set_unclear((track.role, step.attempt.step()), false, false, env, reporter);
             calls.list_if_surplus(track.role, step.attempt.step(), env, reporter);
             abandonment::note_success((track, instance), step.attempt.step(), env, reporter, calls);
         }
         let is_awaited = step.interest == Interest::Awaited && (env.stop.is_none() || instance.knows_stop());
-        if verdict != Verdict::Ok && is_awaited && facts.1.is_some_and(|miss| miss.pause) {
+        if verdict != Verdict::Ok
+            && is_awaited
+            && facts.1.is_some_and(|miss| miss.pause || (miss.retry && step.sequel.pauses))
+        {
             calls.pause.get_or_insert_with(|| exhausted(track.role, shown.as_ref().unwrap_or(&outcome), env));
         }
         if !(pipelining::is_seen_early(track, &step, &outcome, env) && reporter.mark_early(env.now)) {
@@ -143,10 +153,19 @@ impl StepLog {
         if verdict != Verdict::Ok && step.interest == Interest::Awaited {
             instance.failed_steps.push(FailedStep { order, is_repeatable: verdict == Verdict::Error && !step.begin });
         }
-        let (request, now) = (step.request, track.advance_clock(time));
-        let header =
-            ToWorker::Result { request, assigned: step.assigned.clone(), outcome: verdict, order, content_type, now };
+        match verdict {
+            Verdict::Unknown => _ = instance.unknown_steps.insert(step.attempt.step().to_owned()),
+            // The attempt has never run.
+            Verdict::Error if content_type.is_empty() => {}
+            Verdict::Ok | Verdict::Error => _ = instance.unknown_steps.remove(step.attempt.step()),
+        }
+        let (request, assigned, now) = (step.request, step.assigned.clone(), track.advance_clock(time));
+        let backoff_ms = if verdict == Verdict::Ok { 0 } else { step.sequel.wait_ms };
+        let header = ToWorker::Result { request, assigned, outcome: verdict, order, content_type, now, backoff_ms };
         instance.outbox.write_after(self.recorded, header, data);
+        if verdict == Verdict::Ok && step.compensates.is_some() {
+            compensations::proceed(instance);
+        }
     }
 }
 
