@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple
 from . import codecs, flow
 from .durations import Duration, milliseconds
 from .errors import SessionCancelled, SessionError, SessionFailed, SessionTerminated, SessionTimedOut, UsageError, printable
+from .masking import marked
 from .session_labels import check_labels
 from .signatures import Result
 from .worker.replay import decoding
@@ -151,7 +152,7 @@ def request(
             header[field] = number = run.link.next_request()
             run.timers[number] = answer
     run.tasks.is_concurrent = True
-    run.link.write_effect(json.dumps({**header, **options, "content_type": content_type}), parts)
+    run.link.write_effect(json.dumps({**header, **options, "content_type": marked(content_type, parts)}), parts)
     if finished:
         run.children.awaited[number] = unique
         if "protected" in header:
@@ -183,6 +184,8 @@ def decode(run: RoleRun, delivery: Delivery, type: Any) -> Any:
         content_type = header.get("content_type")
         return decoding.decode(run, "the result of a child", content_type, body, type) if content_type else None
     kind, what = _ERRORS.get(header["status"], (SessionFailed, "failed"))
-    error = kind(f"child session `{header['id']}` {what}: {header['reason']}", header["reason"])
+    # The header has the reason as people see it, with masks.
+    reason = str(body, errors="replace") if len(body) else header["reason"]
+    error = kind(f"child session `{header['id']}` {what}: {reason}", reason)
     error.is_of_child = True
     raise error

@@ -25,6 +25,8 @@ HEARTBEAT_TIMEOUT = "__rekindle_heartbeat_timeout__"
 """Passes that option of `rekindle.step`."""
 HEDGE = "__rekindle_hedge__"
 """Passes that option of `rekindle.step`."""
+REFUSALS = "__rekindle_refusals__"
+"""Passes that option of `rekindle.step`."""
 DECORATED = "__rekindle_limit__"
 """The keyword by which `rekindle.step` passes its tuple of `Permit`s, apart from the function's own arguments."""
 Options = tuple[str, Any, bool]
@@ -94,6 +96,27 @@ def check_hedge(hedge: object) -> bool:
     if not isinstance(hedge, bool):
         raise UsageError(f"`hedge` must be True or False, but is {hedge!r}")
     return hedge
+
+
+def check_refusals(refusals: Any) -> tuple[type[BaseException], ...]:
+    """Returns the classes of that option, or raises `UsageError`."""
+    if (classes := _error_classes(refusals)) is None:
+        raise UsageError(f"`refusals` must be an exception class or a tuple of them, but is {refusals!r}")
+    return classes
+
+
+def take_refusals(kwargs: dict[str, Any]) -> tuple[type[BaseException], ...]:
+    """Removes a step's `refusals` from `kwargs`. Any value other than exception classes is for the step's function."""
+    if REFUSALS in kwargs or DECORATED in kwargs:
+        return tuple(kwargs.pop(REFUSALS, ()))
+    if classes := _error_classes(kwargs.get("refusals", ())):
+        del kwargs["refusals"]
+    return classes or ()
+
+
+def _error_classes(value: Any) -> tuple[type[BaseException], ...] | None:
+    classes = tuple(value) if isinstance(value, tuple | list | set | frozenset) else (value,)
+    return classes if all(isinstance(it, type) and issubclass(it, BaseException) for it in classes) else None
 
 
 def check_priority(priority: object, error: Callable[[str], Exception]) -> int:

@@ -1,6 +1,6 @@
 """Masks the environment's credentials in text that people read: previews, errors, logs and spans.
 
-Invariant: no replay and no step receives masked text. The journal has their values and exceptions in the bodies of frames.
+Invariant: no code receives masked text. The journal has its values and exceptions in the bodies of frames.
 """
 
 from __future__ import annotations
@@ -8,10 +8,13 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+CREDENTIAL = ";credential"
+_JSON = "application/json"
 _MIN_BYTES = 6
+_PREVIEW_BYTES = 1100
 _MIN_CREDENTIAL_CHARACTERS = 8
 _NAME = re.compile(r"(?!.*_(FILE|PATH|DIR|NAMES?)$).*(KEY|TOKEN|SECRET|PASSWORD|AUTHORIZATION)S?(_|\d|$)", re.IGNORECASE)
 _URL_PASSWORD = re.compile(r"://[^:/@]*:([^/]+)@")
@@ -60,6 +63,21 @@ def masked(text: str) -> str:
     if _mask is None or _mask.variables != _VARIABLES:
         _mask = _Mask(_mask.values if _mask else frozenset(_DECLARED))
     return _mask.apply(text) if _mask.hint.search(text) else text
+
+
+def masked_with_original(error: str) -> tuple[str, tuple[bytes, ...]]:
+    """Masks a role's error. If that changes it, the parts of the frame's body give the original to a parent or an `on failure` branch."""
+    shown = masked(error)
+    return shown, () if shown == error else (error.encode(errors="backslashreplace"),)
+
+
+def marked(content_type: str, parts: Sequence[Any]) -> str:
+    """The content type of a message or of a child's input. It says if the timeline would show a credential."""
+    if parts and content_type.startswith(_JSON):
+        start = str(parts[0][:_PREVIEW_BYTES], errors="replace")
+        if masked(start) != start:
+            return content_type.replace(_JSON, _JSON + CREDENTIAL, 1)
+    return content_type
 
 
 def declares_secrets() -> bool:

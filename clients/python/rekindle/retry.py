@@ -13,6 +13,7 @@ from .durations import Duration, seconds
 from .errors import RekindleError, leaves, terminal_error
 
 _MAX_DELAY_MS = 1 << 50
+_MAX_ATTEMPTS = (1 << 32) - 1
 _EMPTY_HEADER_SECONDS = 1.0
 _MIN_UNIX_TIME = 1e9
 """Some providers send a Unix time. As a delay, it would be more than thirty years."""
@@ -134,30 +135,17 @@ class Retry:
             return True
         return isinstance(error, self.on) if isinstance(self.on, tuple) else bool(self.on(error))
 
-    def pauses_after(self, attempt: int) -> bool:
-        """Whether the attempt after this one waits for a resume."""
-        return self.then == "pause" and attempt % (self.attempts or 1) == 0
-
-    def delay(self, attempt: int) -> float:
-        """The seconds to wait after attempt number `attempt`."""
-        if self.then == "pause":
-            attempt = attempt % (self.attempts or 1) or 1
-        try:
-            return min(self.initial * self.factor ** (attempt - 1), self.max)
-        except OverflowError:
-            return self.max
-
-    def delay_after(self, error: BaseException, attempt: int) -> float:
-        """Like `delay`. A subclass can take the wait from the recorded exception."""
-        return self.delay(attempt)
-
-    def _spread(self, delay: float, draw: float) -> float:
-        """Applies the jitter that `draw`, from 0 to 1, chooses."""
+    def _describe_backoff(self, may_jitter: bool) -> str:
+        """The JSON from which the agent computes the waits."""
+        initial_ms, max_ms, factor = (float(min(it, _MAX_DELAY_MS)) for it in (self.initial * 1000, self.max * 1000, self.factor))
         # An earlier release may have recorded this policy.
-        if not getattr(self, "jitter", False):
-            return delay
-        longest = 1.1 * delay if self.initial >= self.max else max(delay, min(1.5 * delay, self.max))
-        return longest - draw * (longest - delay)
+        jitter = "true" if may_jitter and getattr(self, "jitter", False) else "false"
+        pause = f',"pause_after":{int(min(self.attempts or 1, _MAX_ATTEMPTS))}' if self.then == "pause" else ""
+        return f'{{"initial_ms":{initial_ms},"max_ms":{max_ms},"factor":{factor},"jitter":{jitter}{pause}}}'
+
+    def _note_retry(self, error: BaseException) -> int:
+        """Tells a subclass the recorded exception that is retried. Returns the least wait that it asks for, in milliseconds."""
+        return 0
 
     def __repr__(self) -> str:
         names = [name for name in self.__slots__ if name != "then" or self.then != "raise"]

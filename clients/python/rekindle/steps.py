@@ -51,6 +51,7 @@ def step(
     track_arguments: bool = True,
     varies: Collection[str] = (),
     unknown: Callable[..., Any] | None = None,
+    refusals: type[BaseException] | Collection[type[BaseException]] = (),
     compensate: Callable[Concatenate[Result, Rest], object] | Callable[[], object] | None = None,
     compensate_with: Reading | None = None,
     limit: permits.Limits | None = None,
@@ -69,6 +70,8 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
             and `heartbeat_timeout`, as for `Context.step`.
             `readonly=True` declares that the function has no effect, like a query or a model call.
             It implies `idempotent`, and a rollback may drop the step without a report.
+            `refusals` has the exception classes after which the step has certainly had no effect, so that it is not listed.
+            The app's own classes need no declaration, unless another error causes them.
             `hedge=True` is for an idempotent step that may hang under a retry around `wait_for`. If the retry has waited for
             `cancel_grace`, a hedged attempt runs the function again concurrently, under the same key. The first success counts.
             `track_arguments=False` promises that it does not change its arguments, which saves comparing large ones.
@@ -83,13 +86,14 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
     varies = options.pop("varies", ())
     heartbeat_timeout = options.pop("heartbeat_timeout", None)
     hedge = flow.check_hedge(options.pop("hedge", False))
+    refusals = flow.check_refusals(options.pop("refusals", ()))
     readonly = options.pop("readonly", False)
     if not isinstance(readonly, bool):
         raise UsageError(f"`readonly` must be True or False, but is {readonly!r}")
     if readonly and options.get("compensate") is not None:
         raise UsageError("a step with `readonly=True` has no effect to compensate: remove `readonly` or `compensate`")
     if unknown := [option for option in options if option not in known]:
-        names = ", ".join(["name", *known, "limit", "limit_key", "readonly", "track_arguments", "varies", "heartbeat_timeout", "hedge"])
+        names = ", ".join(["name", *known, "limit", "limit_key", "readonly", "track_arguments", "varies", "heartbeat_timeout", "hedge", "refusals"])
         raise UsageError(f"`rekindle.step` has no option `{unknown[0]}`; its options are {names}")
     if hedge:
         reason = obstacle_to_hedging(
@@ -105,6 +109,8 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
     options[flow.DECORATED] = limits
     if heartbeat_timeout is not None:
         options[flow.HEARTBEAT_TIMEOUT] = heartbeat_timeout
+    if refusals:
+        options[flow.REFUSALS] = refusals
     if readonly:
         options[flow.READONLY] = True
     if not is_tracked:

@@ -55,7 +55,7 @@ pub fn protocol(input: TokenStream) -> TokenStream {
 /// | `compensate = refund` | undoes the step. It takes the step's parameters, with the recorded input, and then the result |
 /// | `lookup = find` | returns the result of an interrupted step, or `Error::not_executed()`. It takes the step's parameters |
 /// | `idempotent`, `readonly`, `hedge` | as the methods of `Step` |
-/// | `retry = …`, `timeout = …`, `heartbeat_timeout = …`, `cancel_grace = …`, `limit = "name"` or a list of names, `varies = ["field"]` | as the methods of `Step` |
+/// | `retry = …`, `refusals = …`, `timeout = …`, `heartbeat_timeout = …`, `cancel_grace = …`, `limit = "name"` or a list of names, `varies = ["field"]` | as the methods of `Step` |
 #[proc_macro_attribute]
 pub fn step(options: TokenStream, function: TokenStream) -> TokenStream {
     attributes::expand(attributes::step::declare, options.into(), function.into()).into()

@@ -267,6 +267,8 @@ async fn outcome(instance: &Instance, answer: Option<&mut Answer>) -> Result<(St
         return Ok((child.id, result));
     }
     let ChildStatus { id, status, reason, .. } = child;
+    // The header has the reason as people see it, with masks.
+    let reason = if result.data.is_empty() { reason } else { String::from_utf8_lossy(&result.data).into_owned() };
     let (kind, ending) = match status.as_str() {
         "cancelled" => (ErrorKind::Cancelled, "was cancelled"),
         "timed_out" => (ErrorKind::TimedOut, "timed out"),

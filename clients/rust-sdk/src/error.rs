@@ -172,6 +172,11 @@ impl Error {
         Self::new(ErrorKind::NotExecuted, "the step did not take effect")
     }
 
+    /// A step that returns this error may have taken effect. It is in doubt, as after a timeout.
+    pub fn outcome_unknown(message: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::OutcomeUnknown, message)
+    }
+
     /// A step that returns this error is attempted again after `delay`, under the same idempotency key.
     ///
     /// The delay replaces the wait of the step's [`Retry`](crate::Retry), and the attempt counts against its `attempts`. A step without
@@ -251,6 +256,7 @@ impl StdError for Error {
             ErrorKind::Terminal => Some(&Marker(ErrorKind::Terminal)),
             ErrorKind::Cancelled if self.mark.is_some() => Some(&Marker(ErrorKind::Cancelled)),
             ErrorKind::NotExecuted => Some(&Marker(ErrorKind::NotExecuted)),
+            ErrorKind::OutcomeUnknown => Some(&Marker(ErrorKind::OutcomeUnknown)),
             ErrorKind::Step => self.retry_after.as_ref().map(|delay| delay as &dyn StdError),
             _ => None,
         }
@@ -292,6 +298,7 @@ impl fmt::Display for Marker {
         f.write_str(match self.0 {
             ErrorKind::Terminal => "terminal error",
             ErrorKind::Cancelled => "stopped",
+            ErrorKind::OutcomeUnknown => "outcome unknown",
             _ => "not executed",
         })
     }

@@ -1,4 +1,4 @@
-//! Defines the frames (messages) between a worker and its agent: worker protocol 2, in `agent/wire/README.md` of Rekindle's repository.
+//! Defines the frames (messages) between a worker and its agent: worker protocol 3, in `agent/wire/README.md` of Rekindle's repository.
 
 mod calls;
 mod codec;
@@ -9,8 +9,8 @@ mod start;
 mod to_agent;
 
 pub(crate) use self::calls::{
-    CallInfo, Cause, Concurrency, Facts, Flow, KEY_BYTES, LateSuccess, LedgerCall, Lookup, Outcome, PostInfo,
-    RequestSignature, StepLimit, Take,
+    Backoff, CallInfo, Cause, Concurrency, ErrorFacts, Facts, Flow, KEY_BYTES, LateSuccess, LedgerCall, Lookup,
+    Outcome, PostInfo, RequestSignature, StepLimit, Take,
 };
 pub(crate) use self::codec::{BUFFER_BYTES, read, read_as, write};
 pub(crate) use self::from_agent::{

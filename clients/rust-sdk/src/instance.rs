@@ -110,6 +110,8 @@ pub(crate) struct State {
     pub(crate) credit: Credit,
     /// Oldest first.
     pub(crate) compensations: Vec<Compensation>,
+    /// The `order` of the step whose compensation the agent wants next.
+    pub(crate) turn: Option<u64>,
     pub(crate) now_ms: u64,
     /// The time in the `start` frame.
     started_ms: u64,
@@ -162,6 +164,7 @@ impl Instance {
             steps: Steps::default(),
             credit: Credit::new(port.clone()),
             compensations: Vec::new(),
+            turn: None,
             now_ms,
             started_ms: now_ms,
             // In a test, roles save at every opportunity.

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{causes, is_terminal, requested_delay};
+use crate::frames::Backoff;
 
-type Predicate = dyn Fn(&(dyn StdError + 'static)) -> bool + Send + Sync;
+pub(crate) type Predicate = dyn Fn(&(dyn StdError + 'static)) -> bool + Send + Sync;
 
 /// When and how often a step is attempted again. The waits between attempts are durable timers.
 ///
@@ -82,13 +83,10 @@ impl Retry {
         Retry { pauses: true, ..self }
     }
 
-    /// Makes the predicate judge all causes of an error. Its answer for an unrelated error holds, unless a cause gets the other one.
+    /// Makes the predicate judge all causes of an error.
     pub(crate) fn through_causes(self) -> Self {
         let Some(on) = self.on.clone() else { return self };
-        self.on(move |error| {
-            let default = on(&Unrelated);
-            causes(error).map(&*on).find(|answer| *answer != default).unwrap_or(default)
-        })
+        self.on(move |error| judge_causes(&*on, error))
     }
 
     /// Whether another attempt follows after number `attempt`, counted from 1, has failed with `error`.
@@ -97,31 +95,17 @@ impl Retry {
         (self.pauses || attempt < self.attempts) && !is_terminal(error) && is_accepted()
     }
 
-    /// Whether the attempt after this one waits for a resume.
-    pub(crate) fn pauses_after(&self, attempt: u32) -> bool {
-        self.pauses && attempt.is_multiple_of(self.attempts.max(1))
+    pub(crate) fn backoff(&self) -> Backoff {
+        let [initial_ms, max_ms] = [self.initial, self.max].map(|wait| wait.as_secs_f64() * 1000.0);
+        let pause_after = self.pauses.then_some(self.attempts.max(1));
+        Backoff { initial_ms, max_ms, factor: self.factor.min(f64::MAX), jitter: self.jitter, pause_after }
     }
+}
 
-    /// The wait after attempt number `attempt`.
-    pub(crate) fn delay(&self, attempt: u32) -> Duration {
-        let attempt = if self.pauses { (attempt % self.attempts.max(1)).max(1) } else { attempt };
-        let growth = self.factor.powf(f64::from(attempt - 1)).min(f64::MAX);
-        Duration::try_from_secs_f64(self.initial.as_secs_f64() * growth).map_or(self.max, |delay| delay.min(self.max))
-    }
-
-    /// The same with jitter, of which `draw` chooses the amount.
-    pub(crate) fn spread_delay(&self, attempt: u32, draw: u16) -> Duration {
-        let delay = self.delay(attempt);
-        if !self.jitter {
-            return delay;
-        }
-        let longest = if self.initial >= self.max {
-            delay.saturating_add(delay / 10)
-        } else {
-            delay.saturating_add(delay / 2).min(self.max)
-        };
-        longest.saturating_sub(longest.saturating_sub(delay).mul_f64(f64::from(draw) / f64::from(u16::MAX)))
-    }
+/// The predicate's answer for an unrelated error, unless the error or one of its sources gets the other one.
+pub(crate) fn judge_causes(predicate: &Predicate, error: &(dyn StdError + 'static)) -> bool {
+    let default = predicate(&Unrelated);
+    causes(error).map(predicate).find(|answer| *answer != default).unwrap_or(default)
 }
 
 /// An error that no predicate can recognise.
@@ -141,19 +125,5 @@ impl fmt::Debug for Retry {
         let mut fields = f.debug_struct("Retry");
         fields.field("attempts", &self.attempts).field("initial", &self.initial).field("max", &self.max);
         fields.field("factor", &self.factor).field("jitter", &self.jitter).finish_non_exhaustive()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn jitter_lengthens_a_wait_and_respects_the_longest() {
-        let retry = Retry::default().initial(Duration::from_secs(2)).max(Duration::from_secs(9));
-        let range = |retry: &Retry, attempt| [u16::MAX, 0].map(|draw| retry.spread_delay(attempt, draw).as_millis());
-        assert_eq!([1, 2, 3, 99].map(|it| range(&retry, it)), [[2000, 3000], [4000, 6000], [8000, 9000], [9000, 9000]]);
-        assert_eq!(range(&retry.clone().max(Duration::from_secs(2)), 3), [2000, 2200]);
-        assert_eq!(range(&retry.jitter(false), 3), [8000, 8000]);
     }
 }

@@ -164,7 +164,22 @@ impl<T: Encode + Decode + 'static> Step<T> {
 
     /// Attempts the step again after an error. Default: one attempt.
     pub fn retry(mut self, retry: Retry) -> Self {
+        // The simulated time of a test is the same in every run.
+        let retry = if self.instance.registry.mocks.is_some() { retry.jitter(false) } else { retry };
         self.plan.options.retry = Some(if self.is_declared { retry.through_causes() } else { retry });
+        self
+    }
+
+    /// Declares the errors after which the step has certainly had no effect, as in `.refusals(|error| error.is::<SoldOut>())`. The
+    /// predicate also gets the error's sources.
+    ///
+    /// A step that fails with another error is listed among the session's orphaned steps as `unclear`, unless that error is
+    /// [terminal](Error::terminal), asks for a [retry](Error::retry_in), or has a status from 400 to 499 other than 409.
+    pub fn refusals(
+        mut self,
+        predicate: impl Fn(&(dyn std::error::Error + 'static)) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.plan.options.refusals = Some(Arc::new(predicate));
         self
     }
 

@@ -5,7 +5,7 @@ import type { Duration } from "./durations.js";
 import type { Limits } from "./flow.js";
 import type { Parser } from "./parser.js";
 import type { Restart } from "./replication.js";
-import type { Retry } from "./retry.js";
+import type { ErrorClass, Retry } from "./retry.js";
 import type { Signals } from "./signals.js";
 
 /** A message from another role. */
@@ -132,6 +132,11 @@ export type Compensate<T> = (result: T, attempt: Attempt, ...args: any[]) => unk
 export interface StepOptions<T> {
   /** A policy, or a number of attempts. Default: one attempt. */
   retry?: Retry | number;
+  /**
+   * The errors after which the step has certainly had no effect. After another one it is listed in `orphanedSteps` as "unclear", unless
+   * that is a `TerminalError`, `NotExecuted` or `RetryAfter`, or has a status from 400 to 499 other than 409.
+   */
+  refusals?: ErrorClass | readonly ErrorClass[];
   /**
    * Fails an attempt with `StepTimeout` and aborts its signal. A retry first waits for the function to end, and takes its
    * result if it succeeds. If it keeps running, only an `idempotent` step without a compensation is retried. A success

@@ -1,7 +1,7 @@
 /**
  * Masks the environment's credentials in text that people read: previews, errors, logs and spans.
  *
- * Invariant: no replay and no step receives masked text. The journal has their values and errors in the bodies of frames.
+ * Invariant: no code receives masked text. The journal has its values and errors in the bodies of frames.
  */
 
 import { steadyMs } from "./real-time.js";

@@ -99,18 +99,19 @@ export class RetryPolicy {
     return isErrorClass(on) ? error instanceof on : Boolean(on(error));
   }
 
-  /** The wait after attempt number `attempt`. `draw`, from 0 to 1, chooses the jitter. */
-  delayMs(attempt: number, draw?: number): number {
-    const number = this.#pauses ? attempt % this.#attempts || 1 : attempt;
-    const ms = this.#initialMs && Math.min(this.#initialMs * this.#factor ** (number - 1), this.#maxMs);
-    const longestMs = this.#initialMs >= this.#maxMs ? 1.1 * ms : Math.min(1.5 * ms, this.#maxMs);
-    return Math.round(this.#jitter && draw !== undefined ? longestMs - draw * (longestMs - ms) : ms);
+  backoff(mayJitter: boolean): Backoff {
+    const [initial_ms, max_ms, factor] = [this.#initialMs, this.#maxMs, this.#factor].map((it) => Math.min(it, 2 ** 50)) as [number, number, number];
+    return { initial_ms, max_ms, factor, jitter: this.#jitter && mayJitter, pause_after: this.#pauses ? Math.min(this.#attempts, 2 ** 32 - 1) : undefined };
   }
+}
 
-  /** Whether the attempt after this one waits for a resume. */
-  pausesAfter(attempt: number): boolean {
-    return this.#pauses && attempt % this.#attempts === 0;
-  }
+/** @internal The part of a policy from which the agent computes the waits. */
+export interface Backoff {
+  initial_ms: number;
+  max_ms: number;
+  factor: number;
+  jitter: boolean;
+  pause_after: number | undefined;
 }
 
 /** @internal The policy of a step without `retry`, which retries only `RetryAfter`. */

@@ -1,4 +1,4 @@
-/** Plays the agent's side of worker protocol 2 for one instance. */
+/** Plays the agent's side of worker protocol 3 for one instance. */
 
 import { setImmediate } from "node:timers/promises";
 
@@ -60,9 +60,9 @@ export class Agent {
   }
 
   /** Runs a step and confirms its outcome. */
-  async step(request: number): Promise<Frame[]> {
+  async step(request: number, fields: { backoff_ms?: number } = {}): Promise<Frame[]> {
     const { outcome, payload } = only(await this.send({ type: "run", request }), "complete");
-    return this.send({ type: "result", request, outcome, order: (this.#order += 1), now: 0, payload });
+    return this.send({ type: "result", request, outcome, order: (this.#order += 1), now: 0, payload, ...fields });
   }
 }
 

@@ -86,10 +86,7 @@ test("durations and retry policies", () => {
   assert.deepEqual([0.2, -1, "1h 30m", "1.1s"].map(milliseconds), [1, 0, 5_400_000, 1100]);
   for (const bad of [NaN, "", "-5", "5 lightyears"]) assert.throws(() => milliseconds(bad), /not a duration/);
   const policy = new RetryPolicy({ on: RangeError, attempts: 3, max: 300 });
-  assert.deepEqual(
-    [1, 2, 3, 5000].map((attempt) => policy.delayMs(attempt)),
-    [100, 200, 300, 300],
-  );
+  assert.deepEqual(policy.backoff(true), { initial_ms: 100, max_ms: 300, factor: 2, jitter: true, pause_after: undefined });
   assert.ok(
     policy.allows(new RangeError(), 2) && !policy.allows(new RangeError(), 3) && !policy.allows(new Error(), 1),
   );

@@ -1,29 +1,20 @@
-/** The jitter of retries, and the time that a step has left. */
+/** The waits between attempts, and the time that a step has left. */
 
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 
 import { milliseconds } from "../src/durations.js";
-import { type Retry, RetryAfter, remainingTime } from "../src/index.js";
-import { RetryPolicy } from "../src/retry.js";
+import { RetryAfter, remainingTime } from "../src/index.js";
 import { Agent, appOf, only, resultOf } from "./agent.js";
 import { test } from "./limit.js";
 
 const HOUR_MS = 3_600_000;
 
-async function backoffMs(seed: string, retry: Retry = {}): Promise<number> {
-  const agent = new Agent(appOf((ctx) => ctx.step("s", () => assert.fail(), { retry: { initial: "1h", max: "1d", ...retry } })));
-  await agent.start({ seed });
-  return only(await agent.step(1), "sleep").ms;
-}
-
-test("the wait before a retry depends on the session, unless the policy forbids that", async () => {
-  const [first, replayed, other] = [await backoffMs("ab"), await backoffMs("ab"), await backoffMs("cd")];
-  assert.ok(first === replayed && first !== other && first >= HOUR_MS && first <= 1.5 * HOUR_MS);
-  assert.equal(await backoffMs("ab", { jitter: false }), HOUR_MS);
-  const policy = new RetryPolicy({ initial: 2000, max: 9000 });
-  assert.deepEqual([1, 3, 9].map((attempt) => [1, 0].map((draw) => policy.delayMs(attempt, draw))), [[2000, 3000], [8000, 9000], [9000, 9000]]);
-  assert.deepEqual([1, 0].map((draw) => new RetryPolicy({ initial: 2000, max: 2000 }).delayMs(3, draw)), [2000, 2200]);
+test("a step tells the agent its policy, and waits as long as the agent says", async () => {
+  const agent = new Agent(appOf((ctx) => ctx.step("s", () => assert.fail(), { retry: { initial: "1h", max: "1d", jitter: false } })));
+  const { backoff } = only(await agent.start(), "step");
+  assert.deepEqual(backoff, { initial_ms: HOUR_MS, max_ms: 24 * HOUR_MS, factor: 2, jitter: false, pause_after: undefined });
+  assert.equal(only(await agent.step(1, { backoff_ms: 1234 }), "sleep").ms, 1234);
 });
 
 test("a step sees the nearest timeout", async () => {

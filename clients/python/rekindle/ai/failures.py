@@ -24,6 +24,7 @@ _TRANSIENT_CODES = frozenset(
 )
 _MIN_SECRET_BYTES = 8
 _SECRET_NAME = re.compile(r"key|token|secret|password|authorization", re.IGNORECASE)
+_GENERATED = re.compile(r"^(?=.*\d)(?=.*[A-Za-z]).{12,}", re.DOTALL)
 _SECRET_VALUE = re.compile(rb"\bsk-[\w*-]{8,}|(?<=Bearer )[\w.~+/=-]{8,}")
 
 
@@ -49,7 +50,7 @@ class AttemptFailed(Exception):
         # The full text is masked before `summary` cuts it, which could leave the beginning of a key.
         text = _mask(f"{type(error).__name__}: {error}".encode(errors="backslashreplace"), secrets).decode()
         message = summary(Exception(text)).removeprefix("Exception: ")
-        return cls(message, (content_type, _mask(bytes(body), secrets)), is_retried, _retry_after(error))
+        return cls(message, (content_type, _mask(bytes(body), _secrets(error, is_for_code=True))), is_retried, _retry_after(error))
 
     def original(self) -> Exception:
         """Rebuilds the exception."""
@@ -110,10 +111,11 @@ class RecordedRetry(Retry):
     def allows(self, error: BaseException, attempt: int) -> bool:
         return error.is_retried if isinstance(error, AttemptFailed) else super().allows(error, attempt)
 
-    def delay_after(self, error: BaseException, attempt: int) -> float:
-        if isinstance(error, AttemptFailed):
-            self.retried.append(error)
-        return max(self.delay(attempt), (isinstance(error, AttemptFailed) and error.retry_after) or 0)
+    def _note_retry(self, error: BaseException) -> int:
+        if not isinstance(error, AttemptFailed):
+            return 0
+        self.retried.append(error)
+        return math.ceil((error.retry_after or 0) * 1000)
 
 
 def is_transient(error: Exception) -> bool:
@@ -185,9 +187,10 @@ def text_mask() -> Callable[[str], str]:
     return lambda text: _mask(text.encode(errors="backslashreplace"), secrets).decode(errors="replace")
 
 
-def _secrets(error: Exception) -> list[bytes]:
+def _secrets(error: Exception, is_for_code: bool = False) -> list[bytes]:
     """The credentials in the environment and in the failed request, longest first."""
-    named = list(os.environ.items())
+    # The tool's caller and the model read the masked error, so a setting such as PARTITION_KEY=customer_id must not count.
+    named = [(name, value) for name, value in os.environ.items() if not is_for_code or _GENERATED.search(value)]
     for cause in _causes(error):
         # The property of httpx raises if there is no request.
         with contextlib.suppress(RuntimeError):

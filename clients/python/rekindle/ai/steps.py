@@ -46,7 +46,7 @@ TIMED_OUT = (
 )
 """Likewise for one that timed out."""
 
-_OPTIONS = ("idempotent", "retry", "timeout", "limit", "readonly", "unknown")
+_OPTIONS = ("idempotent", "retry", "timeout", "limit", "readonly", "unknown", "refusals")
 _supplied: ContextVar[tuple[Any, ...]] = ContextVar("rekindle_supplied", default=())
 """Has the value of `repair --result`, which stands in for that of a lookup."""
 
@@ -89,6 +89,8 @@ def check_options(options: object, owner: str, has_lookup: bool = True) -> Optio
     if not isinstance(options.get("retry"), Retry | int | None):
         raise UsageError(f"{owner}: `retry` must be a `rekindle.Retry(...)` or a number, but is {options['retry']!r}")
     permits.named(options.get("limit"))
+    if "refusals" in options:
+        flow.check_refusals(options["refusals"])
     if options.get("unknown") is not None:
         if not has_lookup or options.get("idempotent") or options.get("readonly"):
             raise UsageError(f"{owner} runs again after a crash, so it cannot have the step option `unknown`")
@@ -190,6 +192,7 @@ async def run(
     call = _Call(body, lookup, retry, state, recorder or Recorder())
     call.describe(described, argument)
     keywords = {**options, "retry": retry, "unknown": call.look_up if lookup and options.get("unknown") else None}
+    keywords[flow.REFUSALS] = flow.check_refusals(keywords.pop("refusals", ()))
     if keywords.pop("limit", None):
         keywords["limit"] = limits
     # The arguments are prompts, or follow from recorded replies.

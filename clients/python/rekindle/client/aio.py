@@ -413,6 +413,7 @@ class AsyncHandle(_BaseHandle[Result]):
         keep: Sequence[str | int] = (),
         ask_again: Sequence[str | int] = (),
         confirm: Sequence[str] = (),
+        undo: Sequence[str] = (),
     ) -> None:
         """Continues a paused session.
 
@@ -421,15 +422,15 @@ class AsyncHandle(_BaseHandle[Result]):
         current version. `undone` has the calls that you have undone yourself, each by its name or as the pause shows it;
         an equal call then runs again. After the pause of a repair, `keep` and `ask_again` decide about the answers that
         have arrived since, and about the URLs of changed questions, as they do in `repair`. `confirm` names the effects
-        that stay and may happen twice. After a pause for results that no code has taken, `keep` names the steps that are
-        not compensated.
+        that stay and may happen twice. After a pause for results that no code has taken, `undo` names the steps that are
+        compensated, and `keep` all others.
 
         Raises:
             InvalidRequest: An effect, an answer or a URL needs a decision. The session stays paused.
         """
         calls = [undone] if isinstance(undone, str) else list(undone)
         request = messages.control(self.id, "RESUME", rollback=rollback, accept_changes=accept_changes, undone=calls)
-        repairs.add_choices(request, confirm, keep, ask_again)
+        repairs.add_choices(request, confirm, keep, ask_again, undo)
         await self._call(Attempts(self._router, waits=accept_changes), "Control", request)
 
     async def repair(

@@ -1227,20 +1227,22 @@ class AppCut(_message.Message):
     def __init__(self, role: _Optional[str] = ..., from_position: _Optional[int] = ..., to_position: _Optional[int] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class AppAffectedStep(_message.Message):
-    __slots__ = ("role", "key", "name", "fate", "arguments", "confirmed")
+    __slots__ = ("role", "key", "name", "fate", "arguments", "confirmed", "count")
     ROLE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     FATE_FIELD_NUMBER: _ClassVar[int]
     ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
     CONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
     role: str
     key: str
     name: str
     fate: str
     arguments: str
     confirmed: bool
-    def __init__(self, role: _Optional[str] = ..., key: _Optional[str] = ..., name: _Optional[str] = ..., fate: _Optional[str] = ..., arguments: _Optional[str] = ..., confirmed: _Optional[bool] = ...) -> None: ...
+    count: int
+    def __init__(self, role: _Optional[str] = ..., key: _Optional[str] = ..., name: _Optional[str] = ..., fate: _Optional[str] = ..., arguments: _Optional[str] = ..., confirmed: _Optional[bool] = ..., count: _Optional[int] = ...) -> None: ...
 
 class AppRollbackMessage(_message.Message):
     __slots__ = ("sender", "receiver", "label", "sent_position", "received_position", "undone")
@@ -1725,7 +1727,7 @@ class AppCallbackInfo(_message.Message):
     def __init__(self, form: _Optional[str] = ..., web: _Optional[bool] = ..., used: _Optional[bool] = ..., awaited: _Optional[bool] = ...) -> None: ...
 
 class AppControlRequest(_message.Message):
-    __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback", "force", "accept_changes", "undone", "keep", "ask_again", "confirm")
+    __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback", "force", "accept_changes", "undone", "keep", "ask_again", "confirm", "undo")
     class SizesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1745,6 +1747,7 @@ class AppControlRequest(_message.Message):
     KEEP_FIELD_NUMBER: _ClassVar[int]
     ASK_AGAIN_FIELD_NUMBER: _ClassVar[int]
     CONFIRM_FIELD_NUMBER: _ClassVar[int]
+    UNDO_FIELD_NUMBER: _ClassVar[int]
     request_id: bytes
     id: str
     action: AppAction
@@ -1757,7 +1760,8 @@ class AppControlRequest(_message.Message):
     keep: _containers.RepeatedScalarFieldContainer[str]
     ask_again: _containers.RepeatedScalarFieldContainer[str]
     confirm: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ..., force: _Optional[bool] = ..., accept_changes: _Optional[bool] = ..., undone: _Optional[_Iterable[str]] = ..., keep: _Optional[_Iterable[str]] = ..., ask_again: _Optional[_Iterable[str]] = ..., confirm: _Optional[_Iterable[str]] = ...) -> None: ...
+    undo: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ..., force: _Optional[bool] = ..., accept_changes: _Optional[bool] = ..., undone: _Optional[_Iterable[str]] = ..., keep: _Optional[_Iterable[str]] = ..., ask_again: _Optional[_Iterable[str]] = ..., confirm: _Optional[_Iterable[str]] = ..., undo: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppControlReply(_message.Message):
     __slots__ = ("unchecked", "warning", "patches_off", "loop_label")

@@ -43,12 +43,13 @@ def add_answers(
 
 
 def add_choices(
-    request: pb.AppControlRequest, confirm: Sequence[str], keep: Sequence[str | int], ask_again: Sequence[str | int]
+    request: pb.AppControlRequest, confirm: Sequence[str], keep: Sequence[str | int], ask_again: Sequence[str | int], undo: Sequence[str]
 ) -> None:
-    """Adds the decisions about a repair's effects and answers to the request of `resume`."""
+    """Adds the decisions about effects and answers to the request of `resume`."""
+    request.undo.extend(_names("undo", undo))
     request.confirm.extend(_names("confirm", confirm))
     add_answers(request, keep, ask_again)
-    if request.confirm or request.keep or request.ask_again:
+    if request.confirm or request.keep or request.ask_again or request.undo:
         request.action = pb.APP_ACTION_RESUME_REPAIR
 
 

@@ -13,7 +13,7 @@ from . import apps_pb2 as pb
 
 Fate = Literal[
     "compensated", "kept", "repeated", "uncompensated", "changed", "unsettled", "withdrawn", "unreceived", "refused", "failed",
-    "retried", "supplied", "undone", "emitted", "reversible", "irreversible", "answered", "undecided", "unchanged",
+    "retried", "supplied", "undone", "emitted", "reversible", "irreversible", "answered", "undecided", "unchanged", "unclear",
 ]  # fmt: skip
 
 _WARNED_ORPHANS = 10
@@ -48,9 +48,12 @@ class AffectedStep:
     In a repair, an equal call keeps a "reversible" or "irreversible" effect; otherwise the first is compensated, and the
     second pauses the session. An answer is "answered" with `keep=`, "withdrawn" with `ask_again=`, and else "undecided".
     A dry run calls a step "unchanged" if its trial has kept it.
+    An "unclear" step has failed with an error that shows neither a refusal nor a lost reply, so it may have taken effect.
     """
     arguments: str = ""
     """A preview, for an orphaned step."""
+    count: int = 0
+    """The number of the role's unclear steps of this name for which it stands."""
 
 
 @dataclass(frozen=True)
@@ -73,7 +76,7 @@ def rollback(message: pb.AppRollback) -> Rollback:
 
 def step(message: pb.AppAffectedStep) -> AffectedStep:
     """Converts a step."""
-    return AffectedStep(message.role, message.key, message.name, cast(Fate, message.fate), message.arguments)
+    return AffectedStep(message.role, message.key, message.name, cast(Fate, message.fate), message.arguments, message.count)
 
 
 def request(
@@ -95,7 +98,10 @@ def warn_of_orphans(session: pb.AppSession, frames: int) -> None:
     shown = orphans[:_WARNED_ORPHANS]
     groups = {
         "orphaned steps, which may have taken effect and were not undone": [
-            f"{step.name + step.arguments!r} of role `{step.role}`" for step in shown if step.fate != "changed"
+            f"{step.name + step.arguments!r} of role `{step.role}`" for step in shown if step.fate not in ("changed", "unclear")
+        ],
+        "unclear failures, which may have taken effect": [
+            f"{step.name!r} of role `{step.role}`" + f" ({step.count} times)" * (step.count > 1) for step in shown if step.fate == "unclear"
         ],
         "changed requests, which got the outcomes of the recorded ones": [
             f"{step.name!r} of role `{step.role}` ({step.arguments!r})" for step in shown if step.fate == "changed"

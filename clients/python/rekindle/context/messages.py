@@ -16,6 +16,7 @@ from ..allowed import AllowedMessages, describe
 from ..codecs import plain
 from ..durations import Duration
 from ..errors import Timeout, UsageError
+from ..masking import marked
 from ..message import Message
 from ..worker.replay import places
 from ..worker.transport.introspection import Answer
@@ -100,7 +101,7 @@ class Messages(Base):
             run.recorded.note_send(to)
         if run.lineage.originals:
             run.lineage.note_send(to)
-        return run.credit.emit(fields, encoded, run.tasks.is_concurrent, write)
+        return run.credit.emit(fields, (marked(*encoded), encoded[1]), run.tasks.is_concurrent, write)
 
     def allowed(self) -> AllowedMessages:
         """Returns the messages that the protocol lets the role send now, with the JSON schemas of their payloads.

@@ -103,7 +103,7 @@ class Steps(Base):
                 `limit="name", limit_key=key` is short for `limit=Permit("name", key=key)`.
                 `heartbeat_timeout` is like `timeout`, but counts from the last
                 `rekindle.heartbeat()`.
-                `hedge=True` is as for `rekindle.step`.
+                `hedge=True`, and `refusals` with exception classes, are as for `rekindle.step`.
 
         Raises:
             OutcomeUnknown: A crash interrupted the step, which is not `idempotent`, and no lookup has answered.
@@ -122,13 +122,13 @@ class Steps(Base):
         if not name.isascii():
             name = printable(name)
         limit_field, readonly, is_untracked, hedge = "", False, False, False
-        post = silence = hold = None
+        post = silence = hold = refusals = None
         is_declared, varies = flow.DECORATED in kwargs, kwargs.pop(flow.VARIES, ())
         if len(kwargs) == 1 and is_declared and not kwargs[flow.DECORATED]:
             kwargs.clear()
         elif kwargs:
             readonly, is_untracked = kwargs.pop(flow.READONLY, False), kwargs.pop(flow.UNTRACKED, False)
-            post, hold = kwargs.pop(flow.POST, None), kwargs.pop(flow.HOLD, None)
+            post, hold, refusals = kwargs.pop(flow.POST, None), kwargs.pop(flow.HOLD, None), flow.take_refusals(kwargs)
             limit_field, silence, hedge = flow.take_options(run.resources.settings.get("limits", {}), name, fn, args, kwargs)
         reading = None if compensate_with is None else check_reading(name, compensate, compensate_with)
         undo_keywords = {} if compensate is None else needed_keywords(name, compensate, args, kwargs)
@@ -158,6 +158,8 @@ class Steps(Base):
             call.reading = reading
         if hold is not None:
             call.hold = hold
+        if refusals:
+            call.refusals = refusals
         if hedge:
             hedging.check(call)
             call.hedge = True

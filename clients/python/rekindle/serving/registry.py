@@ -71,7 +71,7 @@ class Registry:
         metadata = self.settings.metadata
         return {
             "type": "attach",
-            "protocol": 2,
+            "protocol": 3,
             "agent": agent,
             "app": self._reply.app,
             "version": self._request.version,

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary, WeakSet
 
-from ..errors import OutcomeUnknown, StepError, StepTimeout, summary
+from ..errors import OutcomeUnknown, StepError, StepTimeout, summary, terminal_error
 from ..retry import ON_REQUEST, Retry
+from ..worker.steps.misses import Miss
 from . import failures
 from .execution import Phase
 
@@ -59,6 +60,9 @@ class Outcome:
         self._history[attempt.number] = may_have_committed
         is_outage = phase != "failed" and failures.is_outage(error)
         if not (may_have_committed or is_outage):
+            if isinstance(policy, Policy):
+                # The step is this transaction, which has left nothing.
+                attempt.finding = Miss(cause="raised" if terminal_error(error) is None else "terminal", refused=True)
             return
         unknown = OutcomeUnknown(f"transaction `{self._name}` may have committed: {summary(error)}")
         if is_outage:
@@ -68,3 +72,5 @@ class Outcome:
         # The code of an enclosing step could take the error for a failure, so it sees it only if its retry needs that.
         if not isinstance(policy, Policy) and policy.allows(unknown, attempt.number):
             raise unknown from error
+        if isinstance(policy, Policy):
+            attempt.finding = Miss(cause="unsure") if may_have_committed else Miss(cause="raised", refused=True)

@@ -17,7 +17,7 @@ from ..codecs import Body, Encoded, failures
 from ..codecs.fields import LOSS_PREFIX, ClassChanged, accepted_losses
 from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, child_error, summary, terminal_error
-from ..masking import masked
+from ..masking import masked, masked_with_original
 from ..roles import Role
 from .diagnostics import mistakes
 from .preparation import Checkpoint, prepare
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 _RECANCEL_INTERVAL = 0.05
 _TIMER_POLL_INTERVAL = 0.02
 _UNWIND_ITERATIONS = 20
-_CONTROL_FRAMES = frozenset(("credit", "due", "forecast", "abort"))
+_CONTROL_FRAMES = frozenset(("credit", "due", "forecast", "compensate", "abort"))
 _NO_VALUE: Encoded = ("", ())
 _SPREAD_CANCELLATION: tuple[str, Header, Body] = ("spread", {}, b"")
 """Is queued like an answer, so that it takes effect when all tasks are blocked."""
@@ -118,6 +118,9 @@ class Instance:
             self.run.checkpoint.is_last |= bool(header.get("stop"))
         elif kind == "forecast":
             self.steps.forecast = Forecast(header, body)
+        elif kind == "compensate":
+            self.steps.turn = header["order"]
+            self.run.tasks.notify()
         elif kind == "abort":
             if self.link.id in self._host.instances:
                 self.steps.confirm()
@@ -463,7 +466,10 @@ class Instance:
 
     def _send_done(self, result: Encoded, error: str | None) -> None:
         compensations = "true" if self.steps.compensations else "false"
-        failure = "" if error is None else f',"error":{quote(masked(error))}'
+        failure = ""
+        if error is not None:
+            shown, body = masked_with_original(error)
+            failure, result = f',"error":{quote(shown)}', ("text/plain" if body else "", body)
         self.link.write(
             f'{{"type":"done","content_type":"{result[0]}","compensations":{compensations}{failure}}}', result[1]
         )
@@ -478,8 +484,9 @@ class Instance:
         self._report(error)
         traceback = masked(failures.format_traceback(error))
         text = summary(error) + mistakes.remedy(error, self.context)
-        header = json.dumps({"type": "failed", "error": masked(text), "traceback": traceback})
-        self.link.write(header)
+        shown, body = masked_with_original(text)
+        header = json.dumps({"type": "failed", "error": shown, "traceback": traceback})
+        self.link.write(header, body)
         return header
 
     def _diverge(self, cause: str) -> None:

@@ -50,7 +50,7 @@ def serve(file: str, module: str | None = None, variable: str | None = None) -> 
         loop.run_until_complete(host.loader.load(role))
     connection.listen(host.receive)
     registered = editions.registered(app._stored_edition, ((name, it._stored_edition) for name, it in app.workflows.items()))
-    connection.write(0, json.dumps({"type": "hello", "protocol": 2, "shared_memory": buffers.AVAILABLE, "editions": registered}))
+    connection.write(0, json.dumps({"type": "hello", "protocol": 3, "shared_memory": buffers.AVAILABLE, "editions": registered}))
     watchdog.start(loop, selector)
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=connection.disown)

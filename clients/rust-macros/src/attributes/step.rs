@@ -11,7 +11,7 @@ use syn::{Error, Expr, ItemFn, LitStr, Path, Result, Signature, Type};
 use super::{parameter_types, success_type};
 
 const UNKNOWN_OPTION: &str = "expected `name`, `compensate`, `lookup`, `idempotent`, `readonly`, `hedge`, `retry`, \
-    `timeout`, `heartbeat_timeout`, `cancel_grace`, `limit` or `varies`";
+    `refusals`, `timeout`, `heartbeat_timeout`, `cancel_grace`, `limit` or `varies`";
 
 #[derive(Default)]
 struct Options {
@@ -37,7 +37,7 @@ impl Options {
             "compensate" => self.compensate = Some(option.value()?.parse()?),
             "lookup" => self.lookup = Some(option.value()?.parse()?),
             "idempotent" | "readonly" | "hedge" => self.calls.extend(quote!(.#key())),
-            "retry" | "timeout" | "heartbeat_timeout" | "cancel_grace" => {
+            "retry" | "refusals" | "timeout" | "heartbeat_timeout" | "cancel_grace" => {
                 self.calls.extend(value().map(|it| quote!(.#key(#it)))?);
             }
             "limit" => {

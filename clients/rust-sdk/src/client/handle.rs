@@ -150,6 +150,13 @@ impl Handle {
             .await
     }
 
+    /// Like [`resume`](Self::resume), after a pause for results that no code has taken. The steps in `undo` are compensated, and
+    /// each of the others must be in `keep`.
+    pub async fn resume_untaken(&self, keep: &[&str], undo: &[&str]) -> Result<(), Error> {
+        let [keep, undo] = [keep, undo].map(|names| names.iter().map(|it| (*it).to_owned()).collect());
+        self.act(AppAction::ResumeRepair, v1::AppControlRequest { keep, undo, ..Default::default() }).await
+    }
+
     /// Like [`resume`](Self::resume), but changed requests take their recorded outcomes. A stranded session first moves to the
     /// latest revision.
     pub async fn resume_with_changes(&self) -> Result<(), Error> {
@@ -252,10 +259,10 @@ impl Handle {
         let session = Attempts::waiting(&self.router).call(&request, |mut api, it| async move { api.wait(it).await });
         let SessionInfo { id, status, reason, result, orphaned_steps, .. } = session.await?.try_into()?;
         if let Some(first) = orphaned_steps.first() {
-            let what = if first.fate == "changed" {
-                "changed requests, which got the outcomes of the recorded ones"
-            } else {
-                "orphaned steps, whose effects may remain"
+            let what = match first.fate.as_str() {
+                "changed" => "changed requests, which got the outcomes of the recorded ones",
+                "unclear" => "unclear failures, which may have taken effect",
+                _ => "orphaned steps, whose effects may remain",
             };
             let problem = format!("session `{id}` has {what}, such as `{}`", first.name);
             let _ = writeln!(io::stderr(), "warning: {problem}; `Handle::status` lists them all");

@@ -153,13 +153,15 @@ pub struct AffectedStep {
     pub name: String,
     /// `compensated`, `kept`, `repeated`, or `uncompensated` if its effect stays and it may run again. An orphaned step is
     /// `changed` if a request with other arguments got its outcome. A rewind also has `retried`, `supplied`, `undone`, `unsettled`,
-    /// `withdrawn` and `emitted`.
+    /// `withdrawn` and `emitted`. An `unclear` step has failed with an error that shows neither a refusal nor a lost reply.
     pub fate: String,
+    /// The number of the role's unclear steps of this name for which it stands. It is 0 for the other fates.
+    pub count: u64,
 }
 
 impl AffectedStep {
     pub(super) fn of(step: v1::AppAffectedStep) -> Self {
-        AffectedStep { role: step.role, key: step.key, name: step.name, fate: step.fate }
+        AffectedStep { role: step.role, key: step.key, name: step.name, fate: step.fate, count: step.count }
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) async fn work(app: App) -> Result {
     panics::record_locations();
     let (outbox, writer) = Outbox::new(writer);
     let program = app.into_program();
-    outbox.to(0).write(ToAgent::Hello { protocol: 2, editions: crate::edition::registered() });
+    outbox.to(0).write(ToAgent::Hello { protocol: 3, editions: crate::edition::registered() });
     // A failed write means that the socket is closed, which the reader sees too.
     let _writer = JoinSet::from_iter([writer]);
     match host::serve(program.into(), outbox, reader).await {

@@ -114,25 +114,47 @@ pub(crate) enum Outcome {
     Unknown,
 }
 
-/// How an attempt has ended without a result. The agent concludes from it whether the step has failed or is in doubt.
-#[derive(Clone, Copy, Debug, Serialize)]
+/// How an attempt has ended without a result. The agent grades it, and decides what follows.
+#[derive(Clone, Debug, Default, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the keys of a frame")]
 pub(crate) struct Facts {
     pub(crate) cause: Cause,
     pub(crate) lookup: Option<Lookup>,
     pub(crate) retry: bool,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) pause: bool,
     /// The code has read its idempotency key.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) keyed: bool,
     /// A compensation has asked for this wait before its next attempt.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) delay_ms: Option<u64>,
+    pub(crate) errors: Vec<ErrorFacts>,
+    /// The error is `Error::not_executed`, or one of the step's refusals.
+    pub(crate) refused: bool,
+    /// The code has failed to connect.
+    pub(crate) unsent: bool,
 }
 
+/// One error in a chain of sources.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct ErrorFacts {
+    /// It is terminal, or asks for a retry.
+    pub(crate) refusal: bool,
+    pub(crate) status: Option<u16>,
+}
+
+/// The part of a retry policy from which the agent computes the waits.
 #[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Backoff {
+    pub(crate) initial_ms: f64,
+    pub(crate) max_ms: f64,
+    pub(crate) factor: f64,
+    pub(crate) jitter: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pause_after: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Cause {
+    #[default]
     Raised,
     Terminal,
     Unsure,

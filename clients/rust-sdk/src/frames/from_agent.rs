@@ -32,6 +32,11 @@ pub(crate) enum FromAgent {
         outcome: Outcome,
         order: u64,
         assigned: Option<String>,
+        #[serde(default)]
+        backoff_ms: u64,
+    },
+    Compensate {
+        order: u64,
     },
     Forecast {
         after: u64,
@@ -110,7 +115,8 @@ impl FromAgent {
 #[serde(default)]
 pub(crate) struct Run {
     pub(crate) request: u64,
-    pub(crate) unknown: bool,
+    /// The step may have acted, and is not idempotent.
+    pub(crate) lookup: bool,
     pub(crate) timed_out: bool,
     pub(crate) reruns: u32,
     pub(crate) execution: String,

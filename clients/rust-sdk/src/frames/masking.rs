@@ -1,6 +1,6 @@
 //! Masks the environment's credentials in text that people read: previews, errors and logs.
 //!
-//! Invariant: no replay and no step receives masked text. The journal has their values and errors in the bodies of frames.
+//! Invariant: no code receives masked text. The journal has its values and errors in the bodies of frames.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -9,6 +9,8 @@ use super::to_agent::ToAgent;
 use crate::payload::Payload;
 
 const MASK: &str = "***";
+/// Ends the content type of a value that the timeline must not show.
+const CREDENTIAL: &str = ";credential";
 const MIN_CREDENTIAL_BYTES: usize = 8;
 /// A text that ends with this much of a credential was cut within it.
 const RECOGNISABLE_BYTES: usize = 6;
@@ -25,18 +27,31 @@ static CREDENTIALS: LazyLock<Vec<String>> = LazyLock::new(|| {
 });
 
 /// Masks the fields of a header that only people read.
-pub(super) fn mask_frame(header: &mut ToAgent, body: &Payload) {
+pub(super) fn mask_frame(header: &mut ToAgent, body: &mut Payload) {
+    let masked_body =
+        |body: &Payload| masked(&String::from_utf8_lossy(&body.data[..body.data.len().min(RESULT_BYTES)]));
     let text = match header {
         ToAgent::Complete { error: None, preview, .. } => {
-            *preview = masked(&String::from_utf8_lossy(&body.data[..body.data.len().min(RESULT_BYTES)]));
+            *preview = masked_body(body);
+            return;
+        }
+        ToAgent::Send { .. } | ToAgent::Call { .. } => {
+            if body.content_type.starts_with("application/json") && masked_body(body).is_some() {
+                body.content_type.push_str(CREDENTIAL);
+            }
+            return;
+        }
+        // A parent or an `on failure` branch gets the body.
+        ToAgent::Done { error: Some(text), .. } | ToAgent::Failed { error: text, .. } => {
+            if let Some(masked) = masked(text) {
+                *body = Payload { content_type: "text/plain".to_owned(), data: std::mem::replace(text, masked).into() };
+            }
             return;
         }
         ToAgent::Step { preview: Some(text), .. }
         | ToAgent::Complete { error: Some(text), .. }
         | ToAgent::Undid { error: Some(text), .. }
         | ToAgent::Omitted { error: Some(text), .. }
-        | ToAgent::Done { error: Some(text), .. }
-        | ToAgent::Failed { error: text, .. }
         | ToAgent::Log { text, .. } => text,
         _ => return,
     };

@@ -61,8 +61,8 @@ impl Port {
         self.write_with(kind, Payload::default());
     }
 
-    pub(crate) fn write_with(&self, mut kind: ToAgent, payload: Payload) {
-        masking::mask_frame(&mut kind, &payload);
+    pub(crate) fn write_with(&self, mut kind: ToAgent, mut payload: Payload) {
+        masking::mask_frame(&mut kind, &mut payload);
         // The reader notices the end of the connection.
         let _ = self.outbox.0.send((self.instance, kind, payload));
     }

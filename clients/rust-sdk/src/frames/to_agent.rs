@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::calls::{CallInfo, Facts, Flow, LateSuccess, Outcome, RequestSignature, StepLimit, Take};
+use super::calls::{Backoff, CallInfo, Facts, Flow, LateSuccess, Outcome, RequestSignature, StepLimit, Take};
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
@@ -55,6 +55,12 @@ pub(crate) enum ToAgent {
         preview: Option<String>,
         #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "super::calls::write_limits")]
         limit: Vec<StepLimit>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        backoff: Option<Backoff>,
+    },
+    Compensable {
+        orders: Vec<u64>,
+        more: bool,
     },
     Complete {
         request: u64,

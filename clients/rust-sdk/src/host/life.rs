@@ -1,5 +1,6 @@
 //! Runs a role's function, and then its compensations if the session is cancelled or fails.
 
+use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -16,6 +17,9 @@ use crate::instance::{Instance, State, checkpoint, ledger, stop, upgrade};
 use crate::panics;
 use crate::payload::Payload;
 use crate::role::Role;
+
+/// A header has at most 1 MiB.
+const ORDERS_PER_FRAME: usize = 10_000;
 
 const RACE_WARNING: &str = "the role has waited for a Tokio timer, a task or I/O; that wait is not recorded, so a replay repeats it \
     and may take another course; use `ctx.sleep` or `ctx.timeout`, or wait inside a step";
@@ -82,12 +86,27 @@ pub(super) async fn live(
         }
         until(&instance, |state| state.cancelled.is_some()).await;
     }
-    let mut compensations = std::mem::take(&mut instance.state().compensations);
-    compensations.sort_by_key(|compensation| compensation.step.order);
-    for compensation in compensations.into_iter().rev() {
-        run_step(&instance, compensation.plan()).await.map_err(|error| summary(&error))?;
-    }
+    compensate(&instance).await.map_err(|error| summary(&error))?;
     instance.port.write(ToAgent::Done { compensations: false, error: None });
+    Ok(())
+}
+
+/// Runs the compensations in the order that the agent decides.
+async fn compensate(instance: &Instance) -> Result<(), Error> {
+    let compensations = std::mem::take(&mut instance.state().compensations);
+    let orders: Vec<u64> = compensations.iter().map(|it| it.step.order).collect();
+    let mut by_order: HashMap<u64, _> = orders.iter().copied().zip(compensations).collect();
+    let mut parts = orders.chunks(ORDERS_PER_FRAME).peekable();
+    while let Some(part) = parts.next() {
+        instance.port.write(ToAgent::Compensable { orders: part.to_vec(), more: parts.peek().is_some() });
+    }
+    while !by_order.is_empty() {
+        until(instance, |state| state.turn.is_some()).await;
+        let turn = instance.state().turn.take();
+        if let Some(compensation) = turn.and_then(|order| by_order.remove(&order)) {
+            run_step(instance, compensation.plan()).await?;
+        }
+    }
     Ok(())
 }
 

@@ -33,11 +33,15 @@ impl Instance {
             }
             FromAgent::Child(child) => state.children.deliver(child, payload),
             FromAgent::Run(run) => return state.steps.run(self, run),
-            FromAgent::Result { request, outcome, order, .. } => {
-                // The simulated time of a test is the same in every run.
-                let jitter = self.registry.mocks.is_none().then_some(&*self.start);
-                match state.steps.conclude(&mut state.requests, request, (outcome, order), payload, state.rules, jitter)
-                {
+            FromAgent::Compensate { order } => state.turn = Some(order),
+            FromAgent::Result { request, outcome, order, backoff_ms, .. } => {
+                match state.steps.conclude(
+                    &mut state.requests,
+                    request,
+                    (outcome, order, backoff_ms),
+                    payload,
+                    state.rules,
+                ) {
                     Conclusion::None => {}
                     Conclusion::Reversible(compensation) => state.compensations.push(compensation),
                     Conclusion::Compensated(order, Ok(())) => state.compensations.retain(|it| it.step.order != order),

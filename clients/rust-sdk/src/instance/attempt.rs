@@ -1,7 +1,7 @@
 //! Runs one attempt of a step, and reports its outcome.
 
+mod evidence;
 pub(crate) mod hedging;
-mod lost_replies;
 pub(crate) mod nested_limits;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +16,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 
-use self::lost_replies::is_lost_reply;
 use super::cancellation::{GivesUp, Threads};
 use super::compensations::Registry;
 use super::functions::{Action, Returned};
@@ -135,39 +134,33 @@ impl Attempt {
         let mut success = None;
         let interrupted = || {
             let lookup = this.plan.options.unknown.as_ref().map(|_| Lookup::Unused);
-            Some(Facts {
-                cause: Cause::Interrupted,
-                lookup,
-                retry: false,
-                pause: false,
-                keyed: this.is_keyed(),
-                delay_ms: None,
-            })
+            Some(Facts { cause: Cause::Interrupted, lookup, keyed: this.is_keyed(), ..Facts::default() })
         };
         let (failure, error, payload) = if this.beginning == Beginning::InDoubt && this.plan.options.unknown.is_none() {
             (interrupted(), Some(this.plan.unknown_outcome().to_string()), Payload::default())
         } else {
             tokio::select! {
-                biased;
-                returned = CURRENT.scope(Arc::clone(&this), this.perform()) => match returned {
-                    Ok(result) => {
-                        let result = this.plan.options.record(result);
-                        success = Some(result.clone());
-                        (None, None, Payload { content_type: result.content_type + &this.undo_description, ..result })
-                    }
-                    Err((facts, failure)) => {
-                        (Some(facts), Some(failure.message.clone()), failure.encode().unwrap_or_default())
-                    }
-                },
-                reason = this.interruption() => (interrupted(), Some(reason), Payload::default()),
-                () = this.abandonment() => return,
-                never = Heartbeat::pace(this.pulse.0.subscribe(), || this.send_heartbeat()) => never,
-            }
+                            biased;
+                            returned = CURRENT.scope(Arc::clone(&this), this.perform()) => match returned {
+                                Ok(result) => {
+                                    let result = this.plan.options.record(result);
+                                    success = Some(result.clone());
+                                    (None, None, Payload { content_type: result.content_type + &this.undo_description, ..result })
+                                }
+                                Err(miss) => {
+            let (facts, failure) = *miss;
+                                    (Some(facts), Some(failure.message.clone()), failure.encode().unwrap_or_default())
+                                }
+                            },
+                            reason = this.interruption() => (interrupted(), Some(reason), Payload::default()),
+                            () = this.abandonment() => return,
+                            never = Heartbeat::pace(this.pulse.0.subscribe(), || this.send_heartbeat()) => never,
+                        }
         };
         if failure.is_some() {
             this.send_heartbeat();
         }
-        let outcome = failure.map_or(Outcome::Ok, |facts| this.released_outcome(facts));
+        let outcome = if failure.is_some() { Outcome::Error } else { Outcome::Ok };
         let unkeyed = failure.is_none() && this.is_unkeyed();
         let complete = ToAgent::Complete { request: this.request, outcome, error, preview: None, failure, unkeyed };
         match &this.grant {
@@ -248,7 +241,7 @@ impl Attempt {
         format!("step `{}` was interrupted because {cause}", self.plan.name)
     }
 
-    async fn perform(self: &Arc<Self>) -> Result<Payload, (Facts, Failure)> {
+    async fn perform(self: &Arc<Self>) -> Result<Payload, Box<(Facts, Failure)>> {
         let options = &self.plan.options;
         if options.settles.is_some() {
             return self.settle().await;
@@ -281,7 +274,7 @@ impl Attempt {
         Err(self.conclude(miss, lookup).await)
     }
 
-    async fn settle(self: &Arc<Self>) -> Result<Payload, (Facts, Failure)> {
+    async fn settle(self: &Arc<Self>) -> Result<Payload, Box<(Facts, Failure)>> {
         let miss = match self.call(&self.plan.action, !self.plan.options.idempotent).await {
             Ok(result) => return Ok(result),
             Err(miss) => miss,
@@ -291,15 +284,15 @@ impl Attempt {
         Err(self.conclude(miss, (!self.plan.options.idempotent).then_some(lookup)).await)
     }
 
-    async fn conclude(&self, miss: Miss, lookup: Option<Lookup>) -> (Facts, Failure) {
-        let cause = match &miss {
-            Miss::Error(error) if is_marked(&**error, ErrorKind::OutcomeUnknown) || is_lost_reply(&**error) => {
-                Cause::Unsure
+    async fn conclude(&self, miss: Miss, lookup: Option<Lookup>) -> Box<(Facts, Failure)> {
+        let facts = match &miss {
+            Miss::Error(error) => {
+                let refusals = self.plan.options.refusals.as_deref();
+                let judged = panics::catch(async { Ok(evidence::facts_of(&**error, refusals)) }).await;
+                judged.unwrap_or_else(|_| evidence::facts_of(&**error, None))
             }
-            Miss::Error(error) if is_terminal(&**error) => Cause::Terminal,
-            Miss::Error(_) => Cause::Raised,
-            Miss::Unsaved(_) => Cause::Unstorable,
-            Miss::Timeout { .. } => Cause::TimedOut,
+            Miss::Unsaved(_) => Facts { cause: Cause::Unstorable, ..Facts::default() },
+            Miss::Timeout { .. } => Facts { cause: Cause::TimedOut, ..Facts::default() },
         };
         if let (Miss::Error(error), Some(running)) = (&miss, self.running.upgrade()) {
             if died_of_signal(&**error) {
@@ -309,21 +302,8 @@ impl Attempt {
             }
         }
         let failure = self.failure(miss, lookup == Some(Lookup::Failed)).await;
-        let pause = failure.retry && self.plan.options.retry.as_ref().is_some_and(|it| it.pauses_after(self.number));
         let delay_ms = failure.delay_ms.filter(|_| self.plan.options.compensates.is_some());
-        (Facts { cause, lookup, retry: failure.retry, pause, keyed: self.is_keyed(), delay_ms }, failure)
-    }
-
-    /// The `outcome` of a `complete` frame, for the agents of releases that ignore its `failure`.
-    fn released_outcome(&self, facts: Facts) -> Outcome {
-        let options = &self.plan.options;
-        let is_unknown = match (facts.cause, facts.lookup) {
-            (Cause::Interrupted, _) | (_, Some(Lookup::Failed)) => true,
-            (Cause::Terminal, _) => false,
-            (_, lookup) if options.settles.is_some() => lookup.is_none(),
-            (cause, lookup) => matches!(cause, Cause::TimedOut) && lookup.is_some() && !options.idempotent,
-        };
-        if is_unknown { Outcome::Unknown } else { Outcome::Error }
+        Box::new((Facts { lookup, retry: failure.retry, keyed: self.is_keyed(), delay_ms, ..facts }, failure))
     }
 
     async fn call(self: &Arc<Self>, action: &Action, ignores_late_success: bool) -> Result<Payload, Miss> {
@@ -477,7 +457,8 @@ impl Attempt {
                 };
             }
             Miss::Error(error) => {
-                (if is_terminal(&*error) { ErrorKind::Terminal } else { ErrorKind::Step }, error, true)
+                let mut kinds = [ErrorKind::Terminal, ErrorKind::OutcomeUnknown].into_iter();
+                (kinds.find(|kind| is_marked(&*error, *kind)).unwrap_or(ErrorKind::Step), error, true)
             }
             Miss::Timeout { may_retry } => {
                 let late = options.timeout.map(|limit| format!("did not finish within {limit:?}"));

@@ -29,7 +29,8 @@ impl Forecast {
             return None;
         }
         self.after = request;
-        let kind = FromAgent::Result { request, outcome: Outcome::Ok, order: step.order, assigned: None };
+        let kind =
+            FromAgent::Result { request, outcome: Outcome::Ok, order: step.order, assigned: None, backoff_ms: 0 };
         let payload = Payload { content_type: step.content_type, data: self.results.split_to(step.length) };
         Some(Frame { instance, kind, now_ms: step.now, payload })
     }

@@ -12,7 +12,7 @@ use super::functions::Action;
 use crate::error::{BoxError, Error, ErrorKind};
 use crate::frames::{LedgerCall, PostInfo, RequestSignature, StepLimit};
 use crate::payload::Payload;
-use crate::retry::Retry;
+use crate::retry::{Predicate, Retry};
 
 pub(super) const CANCEL_GRACE: Duration = Duration::from_secs(5);
 
@@ -34,6 +34,7 @@ pub(crate) type TypeCheck = fn(&Payload) -> Result<(), Error>;
 #[derive(Clone, Default)]
 pub(crate) struct Options {
     pub(crate) retry: Option<Retry>,
+    pub(crate) refusals: Option<Arc<Predicate>>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) heartbeat_timeout: Option<Duration>,
     /// The cluster performs the step. The payload is that of the signal.

@@ -20,13 +20,12 @@ use super::attempt::{Attempt, Beginning, Identity};
 use super::compensations::{Compensation, Completed, take_input, take_undo};
 use super::forecast::Forecast;
 use super::plan::{CANCEL_GRACE, Failure, Plan};
-use super::progress::derive;
 use super::pulse::Heartbeat;
 use super::requests::Requests;
 use super::stop::Abandonment;
 use crate::edition::Rules;
 use crate::error::Error;
-use crate::frames::{CallInfo, Frame, Outcome, Port, Run, Start, ToAgent, UndoMode};
+use crate::frames::{CallInfo, Frame, Outcome, Port, Run, ToAgent, UndoMode};
 use crate::payload::{Payload, milliseconds};
 use crate::retry::Retry;
 
@@ -62,8 +61,6 @@ struct Pending {
     backing_off: bool,
     /// False while all attempts were replayed.
     has_run: bool,
-    /// The last outcome was unknown, so the next attempt asks the lookup.
-    is_in_doubt: bool,
     /// Limits the current attempt.
     grace: watch::Sender<Option<Duration>>,
     /// Whether an equal call has taken the current attempt over, and waits for it.
@@ -129,7 +126,6 @@ impl Steps {
             attempt: 0,
             backing_off: false,
             has_run: false,
-            is_in_doubt: false,
             grace: watch::Sender::new(None),
             is_joined: watch::Sender::new(false),
             abandon: None,
@@ -280,7 +276,7 @@ impl Steps {
 
     /// Handles `run`.
     pub(crate) fn run(&mut self, instance: &Instance, run: Run) -> Option<Attempt> {
-        let Run { request, unknown: interrupted, timed_out, reruns, execution, key, supplied, remaining_ms, .. } = run;
+        let Run { request, lookup, timed_out, reruns, execution, key, supplied, remaining_ms, .. } = run;
         let step = self.pending.get_mut(&request)?;
         step.has_run = true;
         let identity = Identity { start: Arc::clone(&instance.start), origin: key, execution };
@@ -294,7 +290,7 @@ impl Steps {
         if let Some(json) = &supplied {
             Arc::make_mut(&mut plan).supply(json);
         }
-        let beginning = match (timed_out, (interrupted || step.is_in_doubt) && !plan.options.idempotent) {
+        let beginning = match (timed_out, lookup) {
             _ if supplied.is_some() => Beginning::Fresh,
             (true, _) => Beginning::TimedOut,
             (false, true) if plan.options.settles.is_none() => Beginning::InDoubt,
@@ -340,10 +336,9 @@ impl Steps {
         &mut self,
         requests: &mut Requests,
         request: u64,
-        (outcome, order): (Outcome, u64),
+        (outcome, order, backoff_ms): (Outcome, u64, u64),
         mut payload: Payload,
         rules: Rules,
-        jitter: Option<&Start>,
     ) -> Conclusion {
         let Some(mut step) = self.pending.remove(&request) else { return Conclusion::None };
         take_undo(&mut payload);
@@ -366,7 +361,6 @@ impl Steps {
 
         let (is_unknown, has_error) = (matches!(outcome, Outcome::Unknown), !payload.content_type.is_empty());
         let never_ran = rules.settles_calls && !is_unknown && !has_error;
-        step.is_in_doubt = is_unknown || (never_ran && step.is_in_doubt);
         let failure = if is_unknown && !has_error { Err(plan.unknown_outcome()) } else { payload.decode::<Failure>() };
         let is_retried = failure.as_ref().is_ok_and(|failure| failure.retry);
         if self.abandoned.remove(step.id) {
@@ -383,7 +377,7 @@ impl Steps {
             return Conclusion::None;
         }
         if is_retried && step.is_wanted() {
-            self.back_off(requests, step, failure.ok().and_then(|failure| failure.delay_ms), jitter);
+            self.back_off(requests, step, failure.ok().and_then(|failure| failure.delay_ms).unwrap_or(backoff_ms));
             return Conclusion::None;
         }
         let mut error = failure.map_or_else(|error| error, |failure| failure.error());
@@ -466,6 +460,7 @@ impl Steps {
             },
             preview: options.preview.clone().filter(|_| attempt == 1),
             limit: options.limits.clone(),
+            backoff: options.retry.as_ref().map(Retry::backoff),
         };
         requests.port.write_with(frame, body.unwrap_or_default());
         match foreseen {
@@ -476,13 +471,8 @@ impl Steps {
         self.pending.insert(request, Pending { attempt, backing_off: false, ..step });
     }
 
-    /// The seed in `jitter` decides the wait, so that replays and the copies of a role ask for the same one.
-    fn back_off(&mut self, requests: &mut Requests, step: Pending, requested_ms: Option<u64>, jitter: Option<&Start>) {
+    fn back_off(&mut self, requests: &mut Requests, step: Pending, ms: u64) {
         let key = format!("{}/{}/wait", step.plan.key, step.attempt);
-        let draw = jitter.and_then(|start| u16::try_from(derive(start, &format!("jitter/{key}")) >> 112).ok());
-        let delay =
-            |retry: &Retry| draw.map_or(retry.delay(step.attempt), |draw| retry.spread_delay(step.attempt, draw));
-        let ms = requested_ms.or_else(|| Some(milliseconds(delay(step.plan.options.retry.as_ref()?)))).unwrap_or(0);
         if ms == 0 {
             return self.next_attempt(requests, step);
         }

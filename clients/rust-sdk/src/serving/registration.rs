@@ -101,7 +101,7 @@ impl Registration {
         let host = nix::unistd::gethostname().unwrap_or_else(|_| "worker".into());
         let mut frame = json!({
             "type": "attach",
-            "protocol": 2,
+            "protocol": 3,
             "agent": agent,
             "app": reply.app,
             "version": self.request.version,

@@ -206,6 +206,7 @@ export const MESSAGES = {
     keep: [50, "string", "repeated"],
     askAgain: [51, "string", "repeated"],
     confirm: [52, "string", "repeated"],
+    undo: [53, "string", "repeated"],
   },
   AppControlReply: {
     unchecked: [1, "string"],
@@ -452,6 +453,7 @@ export const MESSAGES = {
     fate: [4, "string"],
     arguments: [5, "string"],
     confirmed: [6, "bool"],
+    count: [7, "uint64"],
   },
   AppResolution: {
     step: [1, "AppAffectedStep", "optional"],

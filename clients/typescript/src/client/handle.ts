@@ -250,11 +250,12 @@ export class Handle<Result = unknown> {
    * changed requests take their recorded outcomes, and a stranded session first moves to the current version. `undone` has
    * the calls that you have undone yourself, each by its name or as the pause shows it; an equal call then runs again.
    * After the pause of a repair, `keep` and `askAgain` decide about the answers that have arrived since, and about changed URLs.
-   * `confirm` names the effects that stay and may happen twice.
+   * `confirm` names the effects that stay and may happen twice. After a pause for results that no code has taken, `undo` names the
+   * steps that are compensated, and `keep` all others.
    */
-  async resume({ rollback, acceptChanges, undone, confirm, keep, askAgain }: { rollback?: boolean; acceptChanges?: boolean; undone?: string[]; confirm?: string[] } & AnswerOptions = {}): Promise<void> {
-    const hasChoices = [confirm, keep, askAgain].some((names) => names !== undefined && names.length > 0);
-    await this.#control(hasChoices ? "resume_repair" : "resume", { rollback, acceptChanges, undone, confirm, keep, askAgain });
+  async resume({ rollback, acceptChanges, undone, confirm, keep, askAgain, undo }: { rollback?: boolean; acceptChanges?: boolean; undone?: string[]; confirm?: string[]; undo?: string[] } & AnswerOptions = {}): Promise<void> {
+    const hasChoices = [confirm, keep, askAgain, undo].some((names) => names !== undefined && names.length > 0);
+    await this.#control(hasChoices ? "resume_repair" : "resume", { rollback, acceptChanges, undone, confirm, keep, askAgain, undo });
   }
 
   /**

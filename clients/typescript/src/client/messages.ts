@@ -59,7 +59,8 @@ export function sessionResult<T>(session: Decoded<"AppSession">, parser: Parser<
 function warnOfOrphans({ id, orphanedSteps }: Decoded<"AppSession">): void {
   if (orphanedSteps.length === 0) return;
   const groups = [
-    ["orphaned steps, whose effects may remain", orphanedSteps.filter(({ fate }) => fate !== "changed")],
+    ["orphaned steps, whose effects may remain", orphanedSteps.filter(({ fate }) => fate !== "changed" && fate !== "unclear")],
+    ["unclear failures, which may have taken effect", orphanedSteps.filter(({ fate }) => fate === "unclear")],
     ["changed requests, which got the outcomes of the recorded ones", orphanedSteps.filter(({ fate }) => fate === "changed")],
   ] as const;
   const parts = groups.flatMap(([heading, steps]) => {
@@ -103,7 +104,7 @@ export function sessionInfo(session: Decoded<"AppSession">): SessionInfo {
       restarted,
       unaffected,
     })),
-    orphanedSteps: session.orphanedSteps,
+    orphanedSteps: session.orphanedSteps.map(({ count, ...step }) => (count > 0 ? { ...step, count: Number(count) } : step)),
     stranded: session.stranded,
     questions: session.roles.flatMap(({ name, question, waits }) =>
       [...(question ? [question] : []), ...waits].map(({ number, sender, label, payload, answers }) => ({

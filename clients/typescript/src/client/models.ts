@@ -48,8 +48,10 @@ export interface OrphanedStep {
   readonly role: string;
   readonly key: string;
   readonly name: string;
-  /** With "changed", a request with other arguments got its outcome. */
+  /** With "changed", a request with other arguments got its outcome. An "unclear" step has failed, and may have taken effect. */
   readonly fate: string;
+  /** The number of the role's unclear steps of this name for which it stands. */
+  readonly count?: number;
   /** A preview of its arguments, or a description of the change. */
   readonly arguments?: string;
 }

@@ -64,12 +64,10 @@ export interface Decision {
   retry: boolean;
   /** The delay that the step has asked for. */
   delayMs?: number;
-  /** What the attempt has shown of its effect, for a step that its role settles. */
-  finding?: "unknown" | "none";
 }
 
-export function encode(thrown: unknown, retry: boolean, classes: ErrorClasses, { delayMs, finding }: Omit<Decision, "retry"> = {}): Payload {
-  return exact.encode({ error: new Recorder(classes).root(thrown), retry, ...(delayMs !== undefined && { delayMs }), ...(finding && { finding }) });
+export function encode(thrown: unknown, retry: boolean, classes: ErrorClasses, delayMs?: number): Payload {
+  return exact.encode({ error: new Recorder(classes).root(thrown), retry, ...(delayMs !== undefined && { delayMs }) });
 }
 
 export function decode(

@@ -210,7 +210,7 @@ export class Service {
     const { authorization, "rekindle-secret": secret } = this.settings.headers;
     return {
       type: "attach",
-      protocol: 2,
+      protocol: 3,
       agent: agent.name,
       app: this.app.name,
       version: this.request.version,

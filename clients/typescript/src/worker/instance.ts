@@ -53,6 +53,8 @@ import { Outbox } from "./transport/outbox.js";
 
 /** The memo of a role that a timer or I/O of its process has resumed. */
 const RACED = "raced";
+/** A header has at most 1 MiB. */
+const ORDERS_PER_FRAME = 10_000;
 const CANCELLED = "the session was cancelled";
 
 /** Runs a role's function and exchanges frames with the agent on its behalf. */
@@ -94,6 +96,8 @@ export class Instance implements Caller {
   #forecast: Forecast | undefined;
   #isParked = false;
   #seen = 0;
+  /** The `order` of the step whose compensation the agent wants next. */
+  #turn = -1;
   readonly #unread: [ToWorker, Payload][] = [];
   /** Ends the role, as if its function had thrown. */
   readonly #interruption = new Answer<never>();
@@ -266,6 +270,9 @@ export class Instance implements Caller {
       case "fired":
         this.#steps.get(header.request)?.receive(header, payload);
         break;
+      case "compensate":
+        this.#turn = header.order;
+        break;
       case "credit":
         this.outbox.grant(header.bytes);
         break;
@@ -305,12 +312,25 @@ export class Instance implements Caller {
     if (this.#isCancelled) {
       for (const plan of this.doubts.plans()) await this.step(plan).catch(() => undefined);
       this.compensations.checkVariables(this.memos);
-      for (const plan of this.compensations.plans()) await this.step(plan);
+      await this.#compensate();
       this.doubts.checkUnreachable();
       this.activity.reportStragglers();
       this.link.write({ type: "done", compensations: false });
     }
     if (this.#phase === "live") this.#leave();
+  }
+
+  /** Runs the compensations in the order that the agent decides. */
+  async #compensate(): Promise<void> {
+    const left = this.compensations.plans();
+    const orders = [...left.keys()];
+    while (orders.length > 0) this.link.write({ type: "compensable", orders: orders.splice(0, ORDERS_PER_FRAME), more: orders.length > 0 });
+    while (left.size > 0) {
+      await this.#until(() => left.has(this.#turn));
+      const plan = left.get(this.#turn) as StepPlan;
+      left.delete(this.#turn);
+      await this.step(plan);
+    }
   }
 
   /** Waits until the role and its steps have ended. Returns its result, or the error that fails the session. */

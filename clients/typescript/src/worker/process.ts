@@ -34,7 +34,7 @@ export async function serve(app: App): Promise<void> {
   readFrames(socket, (id, header, payload) => host.receive(id, header, payload));
   routeConsole();
   containRejections();
-  host.write(0n, { type: "hello", protocol: 2, editions: { "": journalEdition() } });
+  host.write(0n, { type: "hello", protocol: 3, editions: { "": journalEdition() } });
   startWatchdog();
 }
 

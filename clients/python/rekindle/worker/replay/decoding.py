@@ -20,6 +20,7 @@ from ...codecs import Body, annotated, enums, plain, shapes
 from ...codecs.fields import ClassChanged, FieldLost
 from ...codecs.shapes import Shape
 from ...errors import PayloadError, printable
+from ...masking import CREDENTIAL
 from . import defaults, places
 from .memos import ACCEPTED
 from .scope import current_run
@@ -71,7 +72,7 @@ def decode(run: RoleRun, what: str, content_type: str, body: Body, annotation: A
         raise
     if signal is not None and _was_decoded(run, what) and run.memos.get(_refusal_key(what, body, identity)) is not None:
         raise PayloadError("it did not fit the type that the role expected when it arrived")
-    is_typed_message = signal is None and what != INPUT and annotation is not None and content_type == codecs.JSON
+    is_typed_message = signal is None and what != INPUT and annotation is not None and content_type in (codecs.JSON, codecs.JSON + CREDENTIAL)
     if is_typed_message and run.memos.get(_refusal_key(what, body, identity)) is not None:
         # Release 0.6 refused 3.0 for an `int`. A role that has refused such a message does so until its session ends.
         annotated.convert_without_whole_floats(document, annotation, body)

@@ -185,6 +185,7 @@ class Tasks:
         task = asyncio.current_task()
         if self.settles_calls and isinstance(task, RoleTask) and introspection.is_bare_branch(task):
             task.on_discard, task.is_wrapped = discard, introspection.is_wrapped(task)
+            task.rekindle_result.is_bare = True
         if self._link.losses is not None:
             self._link.losses.successes[key] = self._link.last_request
             self._link.losses.arrivals.append((self._link.last_request, key))

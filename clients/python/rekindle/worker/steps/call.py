@@ -38,6 +38,7 @@ class Call:
     replacements = 0
     """The number of its attempts that were interrupted because the role kept retrying it."""
     hold: Hold | None = None
+    refusals: tuple[type[BaseException], ...] = ()
 
     def __init__(self, run: RoleRun, key: str, name: str, function: Callable[..., Any], args: tuple[Any, ...] = ()):
         self.run = run

@@ -1,4 +1,4 @@
-"""Recognises the errors after which a request may have taken effect: timeouts, lost connections and status 504."""
+"""Reads the evidence in an error and its causes: timeouts and lost connections, failures to connect, and HTTP statuses."""
 
 from __future__ import annotations
 
@@ -60,6 +60,7 @@ _GRPC_KINDS: dict[str, Kind] = {"DEADLINE_EXCEEDED": "lost", "UNAVAILABLE": "vag
 _FORKS = {"httpx2": "httpx", "httpcore2": "httpcore", "valkey": "redis"}
 """Packages that have the classes of another."""
 
+_FAILURE_STATUSES = range(400, 600)
 _UNSENT_SQLSTATES = ("08001", "08004")
 _BROKEN_SQLSTATES = ("08", "40003", "57P01", "57P02")
 """Connection exceptions, "statement completion unknown", and PostgreSQL's end of a session."""
@@ -80,6 +81,22 @@ def is_lost_reply(error: BaseException) -> bool:
     return "lost" in kinds or "broken" in kinds or ("vague" in kinds and "unsent" not in kinds)
 
 
+def is_unsent(error: BaseException) -> bool:
+    """Whether the error, or one that has led to it, is a failure to connect."""
+    return any(_kind(it) == "unsent" for it in chain(error, with_suppressed=True))
+
+
+def chain(error: BaseException, *, with_suppressed: bool) -> list[BaseException]:
+    """The error, and all that have led to it."""
+    errors, seen = [error], {id(error)}
+    for link in errors:
+        for cause in _causes(link, with_suppressed):
+            if id(cause) not in seen:
+                seen.add(id(cause))
+                errors.append(cause)
+    return errors
+
+
 def _kinds(error: BaseException, is_connecting: bool, seen: set[int]) -> Iterator[Kind]:
     if id(error) in seen:
         return
@@ -91,9 +108,9 @@ def _kinds(error: BaseException, is_connecting: bool, seen: set[int]) -> Iterato
         yield from _kinds(cause, is_connecting or kind == "unsent", seen)
 
 
-def _causes(error: BaseException) -> list[BaseException]:
+def _causes(error: BaseException, with_suppressed: bool = False) -> list[BaseException]:
     """`raise … from None` ends the chain. urllib, urllib3 and requests also hold a cause as an argument or a `reason`."""
-    has_context = error.__cause__ is not None or not error.__suppress_context__
+    has_context = with_suppressed or error.__cause__ is not None or not error.__suppress_context__
     held = (*error.args, vars(error).get("reason"), *leaves(error))
     return [it for it in (error.__cause__, *held, error.__context__ if has_context else None) if isinstance(it, BaseException)]
 
@@ -101,7 +118,8 @@ def _causes(error: BaseException) -> list[BaseException]:
 def _kind(error: BaseException) -> Kind | None:
     if "grpc.RpcError" in lineage(type(error)):
         return _grpc_kind(error)
-    if _has_gateway_timeout(error):
+    # An AI agent's tool has to stop at it, before the framework shows it to the model.
+    if status_of(error) == HTTPStatus.GATEWAY_TIMEOUT:
         return "lost"
     if (isinstance(error, OSError) and _arose_in_connect(error)) or _arose_in_driver_connect(error):
         return "unsent"
@@ -123,8 +141,8 @@ def _attribute(owner: object, name: str) -> Any:
     return None
 
 
-def _has_gateway_timeout(error: BaseException) -> bool:
-    """With status 504, a proxy reports that it has lost the reply."""
+def status_of(error: BaseException) -> int | None:
+    """The HTTP status of a failure, which the error or its response carries."""
     response = _attribute(error, "response")
     statuses = [_attribute(owner, name) for owner in (error, response) for name in ("status_code", "status", "http_status")]
     names = lineage(type(error))
@@ -132,7 +150,7 @@ def _has_gateway_timeout(error: BaseException) -> bool:
         statuses.append(response.get("ResponseMetadata", {}).get("HTTPStatusCode"))
     if "google.GoogleAPICallError" in names:
         statuses.append(_attribute(error, "code"))
-    return any(isinstance(it, int) and it == HTTPStatus.GATEWAY_TIMEOUT for it in statuses)
+    return max((int(it) for it in statuses if isinstance(it, int) and it in _FAILURE_STATUSES), default=None)
 
 
 def _database_kind(error: BaseException, class_name: str) -> Kind | None:

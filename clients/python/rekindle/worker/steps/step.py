@@ -12,7 +12,6 @@ from zlib import crc32
 from ...codecs import Body, exact, failures
 from ...errors import PayloadError
 from ...masking import masked
-from ...retry import ON_REQUEST, Retry
 from .. import undo
 from ..released import swaps
 from ..replay import decoding
@@ -32,6 +31,9 @@ from .failed_calls import FailedCall
 if TYPE_CHECKING:
     from ..replay.run import RoleRun
 
+_ORDERS_PER_FRAME = 10_000
+"""A header has at most 1 MiB."""
+
 State = Literal["requested", "running", "backing off", "ended"]
 
 
@@ -46,6 +48,8 @@ class StepTable:
         self.failed_cleanups: list[tuple[Exception, str]] = []
         """The errors that steps have raised since the stop, with the steps' names."""
         self.compensations: list[readings.Readings] = []
+        self.turn: int | None = None
+        """The `order` of the step whose compensation the agent wants next."""
         self.repeated_changes: dict[int, int] = {}
         """See `change_records.repeat`."""
         self.half_read: dict[int, generators.HalfRead] = {}
@@ -79,11 +83,17 @@ class StepTable:
             attempt.outlive_round()
 
     async def compensate(self, run: RoleRun) -> None:
-        """Runs the compensations as idempotent steps, newest first."""
-        self.compensations.sort(key=lambda compensation: compensation.order)
+        """Runs the compensations as idempotent steps, in the order that the agent decides."""
         readings.check(run, self.compensations)
-        while self.compensations:
-            await self._undo(run, self.compensations.pop())
+        left, self.compensations = {it.order: it for it in self.compensations}, []
+        orders = list(left)
+        for end in range(_ORDERS_PER_FRAME, len(orders) + _ORDERS_PER_FRAME, _ORDERS_PER_FRAME):
+            run.link.write(json.dumps({"type": "compensable", "orders": orders[end - _ORDERS_PER_FRAME : end], "more": end < len(orders)}))
+        while left:
+            while self.turn is None:
+                await run.tasks.change()
+            pending, self.turn = left.pop(self.turn), None
+            await self._undo(run, pending, has_others=bool(left))
 
     async def compensate_unreceived(self, run: RoleRun) -> None:
         """Gives up the abandoned steps that have ended, newest first. Those without a compensation stay listed."""
@@ -91,9 +101,9 @@ class StepTable:
             self.abandoned.remove(step)
             if step.readings is not None:
                 self.compensations.remove(step.readings)
-                await self._undo(run, step.readings)
+                await self._undo(run, step.readings, has_others=bool(self.compensations))
 
-    def _undo(self, run: RoleRun, pending: readings.Readings) -> Answer:
+    def _undo(self, run: RoleRun, pending: readings.Readings, has_others: bool) -> Answer:
         done, is_live = pending.choose()
         try:
             arguments = done.recorded_arguments(run)
@@ -101,7 +111,7 @@ class StepTable:
             decoding.stop(run, f"the compensation of step `{done.name}`", error)
         call = Call(run, f"undo/{done.key}", f"compensate {done.name}", done.function, arguments)
         call.keywords, call.compensates, call.idempotent = done.keywords, done.order, True
-        call.shares_objects = is_live and bool(self.compensations)
+        call.shares_objects = is_live and has_others
         Step(self, call)
         return call.answer
 
@@ -120,6 +130,8 @@ class Step:
     # Few steps have them.
     _as_written: Any = None
     """The function of its compensation, before `variables.with_passed`."""
+    _is_held = False
+    """Its last attempt has paused the session. Whatever its recorded outcome is, it may have taken effect."""
     _retry_watch: hedging.RetryWatch | None = None
     _generators: tuple[tuple[Any, bool], ...] = ()
     """From `change_records.half_read`. Its own retries may continue to read them."""
@@ -140,8 +152,6 @@ class Step:
         """The result, if no caller has taken it."""
         self._was_rejoined = False
         self._number = call.settles and call.settles - 1
-        self._in_doubt = bool(call.settles)
-        """The previous attempt may have taken effect."""
         self._description = ""
         self._variables: readings.Digests = {}
         if call.compensation is not None:
@@ -182,7 +192,7 @@ class Step:
             call.execution = header.get("execution", "")
             call.origin = header.get("key")
             call.was_interrupted = bool(header.get("unknown"))
-            in_doubt = (self._in_doubt or call.was_interrupted) and not call.idempotent
+            in_doubt = "lookup" in header or (self._is_held and not call.idempotent)
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
             self.attempt.grant = grant
             if "early" in header:
@@ -313,6 +323,9 @@ class Step:
         begin = "false" if call.idempotent and call.compensation is None else "true"
         key = quote(f"{call.key}/{number}")
         fields = f',"key":{key},"name":{quote(call.name)},"attempt":{number},"begin":{begin}{call.limit_field}'
+        if call.retry is not None:
+            # The simulated time of a test is the same in every run.
+            fields += f',"backoff":{call.retry._describe_backoff(may_jitter=run.resources.mocks is None)}'
         if call.timeout is not None:
             fields += f',"timeout_ms":{min(max(1, round(call.timeout * 1000)), 1 << 50)}'
         if call.compensates is not None:
@@ -411,7 +424,7 @@ class Step:
                 # After a restore, a compensation may have copies of the objects that it changed.
                 with contextlib.suppress(mutations.Unrepeatable):
                     change_records.repeat(call.roots(), changes, bool(sharing), self._table.repeated_changes)
-        self._in_doubt = header["outcome"] == "unknown"
+        self._is_held = content_type == holds.CONTENT_TYPE
         if header["outcome"] == "ok":
             if call.compensation is not None:
                 done = call.compensation._replace(order=header["order"], content_type=content_type, body=bytes(body))
@@ -433,17 +446,17 @@ class Step:
                 self._unreceived = (exact.decode(content_type, body),)
         elif not may_continue:
             return
-        elif content_type == holds.CONTENT_TYPE:
-            self._in_doubt = True
+        elif self._is_held:
             if not call.answer.done():
                 self._request_attempt()
-        elif call.run.rules.settles_calls and self._was_cut_short(bool(content_type)):
+        elif call.run.rules.settles_calls and self._was_cut_short(header["outcome"] == "unknown", bool(content_type)):
             self._was_rejoined = False
             if not call.answer.done():
                 self._request_attempt()
         elif content_type:
             error, retry = failures.decode(content_type, body)
-            self._retry_or_raise(error, retry, failures.delay_ms(content_type, body) if retry else None, is_replayed)
+            delays = failures.delay_ms(content_type, body) if retry else None, header.get("backoff_ms", 0)
+            self._retry_or_raise(error, retry, delays, is_replayed)
         else:
             self._raise(call.unknown_error())
 
@@ -471,39 +484,32 @@ class Step:
             run.link.warn_once(f"{call.place}: a replay skips what step `{call.name}` has changed in its objects")
         return True
 
-    def _was_cut_short(self, has_error: bool) -> bool:
+    def _was_cut_short(self, is_unknown: bool, has_error: bool) -> bool:
         """Whether the attempt has ended only because its step was abandoned, so that a caller needs another one."""
         call = self.call
-        if not self._in_doubt:
+        if not is_unknown:
             return not has_error
         can_continue = call.idempotent or call.unknown is not None
         return call.answer.done() or (can_continue and (self._was_rejoined or not has_error))
 
-    def _retry_or_raise(self, error: Exception, retry: bool, delay_ms: int | None, is_replayed: bool) -> None:
-        call = self.call
+    def _retry_or_raise(self, error: Exception, retry: bool, delays: tuple[int | None, int], is_replayed: bool) -> None:
+        """`delays` are the wait that the step has asked for, and the agent's backoff."""
+        call, (requested_ms, backoff_ms) = self.call, delays
         if call.compensates is not None and is_replayed:
             # A compensation makes one new attempt per incarnation: the agent's restarts provide backoff and a limit.
             self._request_attempt()
         elif call.compensates is not None and not call.run.link.is_cancelled and call.run.link.on_crash is not None:
             call.run.link.on_crash(error)
-        elif not retry or (call.retry is None and delay_ms is None):
+        elif not retry or (call.retry is None and requested_ms is None):
             self._table.abandoned.remove(self)
             self._raise(error)
         elif call.answer.done():
             return
-        elif delay_ms := self._backoff_ms(call.retry or ON_REQUEST, error) if delay_ms is None else delay_ms:
+        elif delay_ms := max(backoff_ms, call.retry._note_retry(error)) if call.retry and requested_ms is None else requested_ms:
             key = quote(f"{call.key}/{self._number}/wait")
             self._enter("backing off", call.run.request("sleep", f',"key":{key},"ms":{delay_ms}'))
         else:
             self._request_attempt()
-
-    def _backoff_ms(self, retry: Retry, error: Exception) -> int:
-        """Replays and the copies of a role ask for the same wait. The simulated time of a test is the same in every run."""
-        run, delay = self.call.run, retry.delay_after(error, self._number)
-        if run.resources.mocks is None:
-            draw = run.progress.derive_uuid(f"jitter/{self.call.key}/{self._number}/wait").int >> 112
-            delay = retry._spread(delay, draw / 0xFFFF)
-        return round(delay * 1000)
 
     def _raise(self, error: Exception) -> None:
         if self._signed and not self.call.readonly:

@@ -108,8 +108,8 @@ class Link:
     def report_losses(self) -> None:
         """Has the agent list the results that no code has taken."""
         if self.losses is not None and not (self.is_closed or self.is_cancelled):
-            self._list(self.losses.untaken(), ',"untaken":true')
-            self._list(self.losses.overlapping(), "")
+            self._list(self.losses.lost(is_certain=True), ',"untaken":true')
+            self._list(self.losses.lost(is_certain=False) + self.losses.overlapping(), "")
             self.losses = Losses()
 
     def _list(self, keys: list[str], fields: str) -> None:

@@ -21,6 +21,8 @@ class Result:
     """Some code has waited for the task, or has given it a callback."""
     has_value: bool = False
     """The task has returned something other than None."""
+    is_bare: bool = False
+    """The task is just the call, so no code of its own has had the result."""
     has_block_failed: Callable[[], bool] | None = None
     """Is set for a member of a `gather` or a task group."""
 
@@ -67,6 +69,7 @@ class Losses:
         lost = (it for it in self.results if it.has_block_failed and (it.is_owed or it.has_block_failed()))
         return list(dict.fromkeys(key for result in lost for key in result.keys if key in self._overlapping))
 
-    def untaken(self) -> list[str]:
-        """The successes behind the results that no waiter has taken."""
-        return list(dict.fromkeys(key for result in self.results for key in result.lost_keys(self.reversible)))
+    def lost(self, is_certain: bool) -> list[str]:
+        """The successes behind the results that no waiter has taken. A task that has returned nothing may have stored its own."""
+        results = (it for it in self.results if (it.has_value or it.is_bare) == is_certain)
+        return list(dict.fromkeys(key for result in results for key in result.lost_keys(self.reversible)))

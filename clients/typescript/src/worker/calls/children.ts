@@ -102,11 +102,13 @@ function defaultPriority({ app, start }: Caller): number | undefined {
 }
 
 /** Returns the value in a `child` frame, or throws the reason why it has none. */
-function outcome<T>({ decodings }: Caller, { id, status, reason, payload }: ChildNews, parse: Parser<T> | undefined): T {
+function outcome<T>({ decodings }: Caller, { id, status, reason: shown, payload }: ChildNews, parse: Parser<T> | undefined): T {
   if (status === "queued" || status === "completed") {
     return parse ? decodings.answer(`child/${id}`, `the result of child session \`${id}\``, payload, parse) : decode(payload);
   }
   const { type, what } = ENDINGS.get(status) ?? { type: SessionFailed, what: "failed" };
+  // The header has the reason as people see it, with masks.
+  const reason = payload.body.length > 0 ? payload.body.toString() : shown;
   const error = new type(`child session \`${id}\` ${what}: ${reason}`, reason);
   childErrors.add(error);
   throw error;

@@ -14,7 +14,7 @@ import { namedPermits, stepLimit } from "../../flow.js";
 import { type Labels, startLabels } from "../../labels.js";
 import type { Parser } from "../../parser.js";
 import type { Restart } from "../../replication.js";
-import { RetryPolicy } from "../../retry.js";
+import { RetryPolicy, isErrorClass } from "../../retry.js";
 import type { Delivery } from "../replay/mailbox.js";
 import type { Dispatching } from "../replay/progress.js";
 import { lineOf } from "../../source/sites.js";
@@ -250,7 +250,7 @@ export class RoleContext extends RoleSignals implements Context {
   #step<T>(key: string, fn: StepFunction<T>, options: StepOptions<T>, post: StepPlan["post"]): Promise<T> {
     const name = String(key).slice(0, NAME_CHARACTERS);
     const request = (instance: Caller): Promise<T> => {
-      const { retry, timeout, heartbeatTimeout, idempotent, readonly, unknown, compensate, args, varies, limit, limitKey, ...rest } = options;
+      const { retry, refusals, timeout, heartbeatTimeout, idempotent, readonly, unknown, compensate, args, varies, limit, limitKey, ...rest } = options;
       if (
         typeof fn !== "function" ||
         [unknown, compensate].some((it) => it !== undefined && typeof it !== "function")
@@ -263,6 +263,8 @@ export class RoleContext extends RoleSignals implements Context {
         throw new UsageError(`step \`${key}\` is read-only, so it has nothing to compensate; remove one of the two options`);
       }
       checkVaries(key, varies);
+      const refused = refusals === undefined ? undefined : [refusals].flat();
+      if (refused?.every(isErrorClass) === false) throw new UsageError(`step \`${key}\`: \`refusals\` must be an error class or a list of them`);
       const policy = retry === undefined ? undefined : new RetryPolicy(retry);
       const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
       const heartbeatTimeoutMs = heartbeatTimeout === undefined ? undefined : milliseconds(heartbeatTimeout);
@@ -295,6 +297,7 @@ export class RoleContext extends RoleSignals implements Context {
           values,
         },
         retry: policy,
+        refusals: refused,
         timeoutMs,
         heartbeatTimeoutMs,
         post,

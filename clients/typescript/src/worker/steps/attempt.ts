@@ -31,7 +31,7 @@ import { hasUnansweredRequest } from "./exchanges.js";
 import { Hedge, mayHedge } from "./hedge.js";
 import { reportLate } from "./late.js";
 import type { Losses } from "./losses.js";
-import { causeOf, findingOf, releasedOutcome } from "./misses.js";
+import { factsOf } from "./misses.js";
 import { Observation } from "./observation.js";
 import { checkNestedLimit } from "./nested-limits.js";
 import type { StepPlan } from "./plan.js";
@@ -137,15 +137,15 @@ export class RunningAttempt implements Running {
 
   /**
    * @param caller Carries the caller's `AsyncLocalStorage`, such as a trace, into the function.
-   * @param isInDoubt An earlier run may have had its effect.
+   * @param looksUp An earlier run may have had its effect, and the step is not idempotent.
    */
-  start(caller: AsyncResource, isInDoubt: boolean): void {
+  start(caller: AsyncResource, looksUp: boolean): void {
     const { instance, plan } = this;
-    this.#isLookingUp = isInDoubt && !plan.idempotent;
+    this.#isLookingUp = looksUp;
     instance.activity.add(this);
     this.#span = instance.spans && caller.runInAsyncScope(() => instance.spans?.startAttempt(plan.name, this.shownNumber));
     if (this.#isLookingUp && plan.unknown === undefined) {
-      this.#finish(() => this.#complete(this.#miss("interrupted"), NO_VALUE, summary(unknownError(plan))));
+      this.#finish(() => this.#complete(this.#miss({ cause: "interrupted" }), NO_VALUE, summary(unknownError(plan))));
       return this.#free();
     }
     const deadline = steadyMs() + (plan.timeoutMs ?? Infinity);
@@ -179,7 +179,7 @@ export class RunningAttempt implements Running {
       try {
         this.#returned(plain.decode({ contentType: JSON_TYPE, body: Buffer.from(json) }));
       } catch (error) {
-        this.#fail(this.#miss("unstorable"), error);
+        this.#fail(this.#miss({ cause: "unstorable" }), error);
       }
     });
     this.#free();
@@ -201,7 +201,7 @@ export class RunningAttempt implements Running {
       const cause = isAlone && !this.isUnwanted ? "its role has ended" : "the session is stopping";
       const error = new OutcomeUnknown(`step \`${this.plan.name}\` was interrupted because ${cause}`);
       this.instance.activity.reportStragglers(isAlone ? this : undefined);
-      this.#finish(() => this.#complete(this.#miss("interrupted"), NO_VALUE, summary(error)));
+      this.#finish(() => this.#complete(this.#miss({ cause: "interrupted" }), NO_VALUE, summary(error)));
       this.controller.abort(error);
     };
     this.#timers.push((this.#clearGrace = after(ms, interrupt)));
@@ -473,21 +473,21 @@ export class RunningAttempt implements Running {
       const type = error instanceof PayloadTooLarge ? PayloadTooLarge : PayloadError;
       const problem = `the result of step \`${this.plan.name}\` cannot be saved: ${(error as Error).message}`;
       const retry = this.plan.settles !== undefined && this.plan.retry?.allows(error, this.number) === true;
-      this.#fail(this.#miss("unstorable", retry), new type(problem));
+      this.#fail(this.#miss({ cause: "unstorable" }, retry), new type(problem));
     }
   }
 
   #threw(thrown: unknown, mayRetry = true): void {
     const { plan } = this;
-    const cause = this.#timeout ? "timed_out" : causeOf(thrown, hasUnansweredRequest(this));
+    const facts: Miss = this.#timeout ? { cause: "timed_out" } : factsOf(thrown, plan.refusals ?? [], hasUnansweredRequest(this));
     if (plan.settles !== undefined) {
       this.#foundNothing = this.#isLookingUp && thrown instanceof NotExecuted;
       // Another attempt could overtake one that has timed out.
-      const retry = cause !== "timed_out" && !this.#foundNothing && plan.retry?.allows(thrown, this.number) === true;
-      return this.#fail(this.#miss(cause, retry), thrown);
+      const retry = facts.cause !== "timed_out" && !this.#foundNothing && plan.retry?.allows(thrown, this.number) === true;
+      return this.#fail(this.#miss(facts, retry), thrown);
     }
     if (plan.compensates !== undefined && thrown instanceof RetryAfter) {
-      return this.#fail({ ...this.#miss(cause), delay_ms: thrown.retryAfterMs }, thrown);
+      return this.#fail({ ...this.#miss(facts), delay_ms: thrown.retryAfterMs }, thrown);
     }
     let [error, retry] = [thrown, false];
     try {
@@ -499,13 +499,13 @@ export class RunningAttempt implements Running {
       const problem = `the lookup of step \`${plan.name}\` failed, so its effect may have happened: ${summary(error)}`;
       error = new OutcomeUnknown(problem, { cause: error });
     }
-    this.#fail(this.#miss(cause, Boolean(retry)), error, retry && thrown instanceof RetryAfter ? thrown.retryAfterMs : undefined);
+    this.#fail(this.#miss(facts, Boolean(retry)), error, retry && thrown instanceof RetryAfter ? thrown.retryAfterMs : undefined);
   }
 
-  #miss(cause: Miss["cause"], retry = false): Miss {
+  #miss(facts: Miss, retry = false): Miss {
+    const { unknown, capturesOf } = this.plan;
     const lookup = this.#foundNothing ? "empty" : this.#isLookingUp ? "failed" : "unused";
-    const miss: Miss = { cause, lookup: this.plan.unknown && lookup, retry, keyed: this.#hasReadKey || undefined };
-    return retry && this.plan.retry?.pausesAfter(this.number) ? { ...miss, pause: true } : miss;
+    return { ...facts, lookup: unknown && lookup, retry, keyed: this.#hasReadKey || undefined, ...(capturesOf && { settles_itself: true }) };
   }
 
   #fail(miss: Miss, error: unknown, delayMs?: number): void {
@@ -513,12 +513,11 @@ export class RunningAttempt implements Running {
       this.#observation?.ending.reject(error);
       if (IS_DEV) process.stderr.write(`step \`${this.plan.name}\` threw ${traceback(error)}\n`);
     }
-    const finding = this.plan.capturesOf && findingOf(miss, this.followsCrash);
-    this.#complete(miss, failures.encode(error, miss.retry, this.instance.app.errors, { delayMs, finding }), diagnosis(error));
+    this.#complete(miss, failures.encode(error, miss.retry === true, this.instance.app.errors, delayMs), diagnosis(error));
   }
 
   #complete(failure: Miss | undefined, { contentType, body }: Payload, error: string | undefined, value?: unknown): void {
-    const outcome = failure ? releasedOutcome(failure, this.plan) : "ok";
+    const outcome = failure === undefined ? "ok" : failure.cause === "interrupted" || failure.lookup === "failed" ? "unknown" : "error";
     this.#span?.end(outcome, error);
     this.change = outcome === "ok" || contentType !== "" ? this.#findChange?.(outcome !== "ok" && this.#timeout !== undefined) : undefined;
     const payload = { contentType: contentType + (this.change ? CHANGED + this.change.mark : ""), body };

@@ -92,9 +92,9 @@ export class Compensations {
     }
   }
 
-  /** The steps that run the compensations, newest first. */
-  *plans(): Generator<StepPlan> {
-    for (const compensation of this.#registered.sort((a, b) => b.order - a.order)) yield undoingStep(compensation);
+  /** The steps that run the compensations, by the `order` of the step that each undoes. */
+  plans(): Map<number, StepPlan> {
+    return new Map(this.#registered.map((compensation) => [compensation.order, undoingStep(compensation)]));
   }
 
   /** Returns the end of the content type with which a later instance can adopt a compensation, if that has a name. */

@@ -6,7 +6,6 @@
  * follow from recorded outcomes and memos, so a replay makes the same attempts.
  */
 
-import type { Decision } from "../../codecs/failures.js";
 import { RetryPolicy } from "../../retry.js";
 import type { Recorder } from "../replay/recorder.js";
 import type { Captures } from "./captures.js";
@@ -17,15 +16,13 @@ const ATTEMPTS = 3;
 const TIMEOUT_MS = 30_000;
 const MAX_PASSED = 64;
 
-/** Is undefined after a plain error, which shows nothing about earlier attempts. */
-export type Finding = Decision["finding"];
+/** The agent ends the content type of a failure with this if the step is in doubt. */
+export const IN_DOUBT = ";doubt";
 
 interface Doubt {
   readonly plan: StepPlan;
   /** The number of its last attempt. */
   readonly attempt: number;
-  /** Otherwise it has only thrown plain errors, and waits for a retry. */
-  readonly isUnknown: boolean;
   /** Each tells whether a variable of the step or of its lookup has changed since. */
   readonly watches: (() => boolean)[];
 }
@@ -64,18 +61,17 @@ export class Doubts {
     if (origin !== undefined && origin !== key) this.#note(`origin/${key}`, origin);
   }
 
-  /** Notes the recorded outcome of an attempt. A success counts as "none", because it ends the doubt. */
-  noteOutcome(plan: StepPlan, attempt: number, finding: Finding, isRetried = false): void {
+  /** Notes whether the recorded outcome of an attempt leaves the step in doubt. One that never ran changes nothing, and has no finding. */
+  noteOutcome(plan: StepPlan, attempt: number, finding: boolean | undefined): void {
     if (plan.capturesOf === undefined || this.recorder.lineage.isAnswerBorrowed) return;
     const origin = this.#originOf(plan.key);
     const earlier = this.#open.get(origin);
-    const wasUnknown = this.#passed.delete(origin) || earlier?.isUnknown === true;
-    const isUnknown = finding === undefined ? wasUnknown : finding === "unknown";
+    const wasInDoubt = this.#passed.delete(origin) || earlier !== undefined;
     this.#open.delete(origin);
-    if (!(isUnknown || isRetried) || this.#noted(lateMemoOf(plan.key, attempt)) !== undefined) return;
+    if (!(finding ?? wasInDoubt) || this.#noted(lateMemoOf(plan.key, attempt)) !== undefined) return;
     const captures = [plan.captures, plan.unknown && plan.capturesOf(plan.unknown)];
     const watches = earlier?.plan.key === plan.key ? earlier.watches : captures.flatMap((it) => (it ? [watch(it)] : []));
-    this.#open.set(origin, { plan, attempt, isUnknown, watches });
+    this.#open.set(origin, { plan, attempt, watches });
   }
 
   /** The attempt has succeeded after its timeout, and is compensated at once. */
@@ -87,7 +83,7 @@ export class Doubts {
 
   /** Is called at each `ctx.checkpoint`, saved or not, so that a restored role decides like one that ran through. */
   passCheckpoint(): void {
-    for (const [origin, doubt] of this.#open) if (doubt.isUnknown && this.#passed.size < MAX_PASSED) this.#giveUp(origin, doubt);
+    for (const [origin, doubt] of this.#open) if (this.#passed.size < MAX_PASSED) this.#giveUp(origin, doubt);
     this.#open.clear();
   }
 

@@ -6,9 +6,9 @@
 import { subscribe } from "node:diagnostics_channel";
 import type { ClientRequest } from "node:http";
 
-import { GATEWAY_TIMEOUT } from "./replies.js";
 import { scope } from "./scope.js";
 
+const GATEWAY_TIMEOUT = 504;
 /** These have no effect. */
 const SAFE_METHODS = new Set(["GET", "HEAD", "OPTIONS", "CONNECT"]);
 

@@ -37,6 +37,8 @@ export interface Leftover {
   /** Those that have led to its value, once it has one. */
   successes?: () => Success[];
   isTaken: boolean;
+  /** It is a task that has returned nothing, so it may have stored its results. */
+  mayBeStored?: boolean;
 }
 
 type Combinator = "all" | "race" | "any";
@@ -116,12 +118,15 @@ export class Losses {
 
   /** Has the agent record the results that no code has taken so far. */
   report(): void {
-    const keys = new Set([...this.#lost].flatMap(({ isTaken, successes }) => (isTaken ? [] : (successes?.() ?? []))).map(({ key }) => key));
+    const untaken = new Map<string, boolean>();
+    for (const { isTaken, successes, mayBeStored } of this.#lost) {
+      for (const { key } of isTaken ? [] : (successes?.() ?? [])) untaken.set(key, untaken.get(key) === true || !mayBeStored);
+    }
     this.#lost.clear();
     this.races.clear();
     this.#effects = [];
     this.#beforeFailure = 0;
-    for (const key of keys) this.instance.link.write({ type: "unreceived", key, untaken: true });
+    for (const [key, isCertain] of untaken) this.instance.link.write({ type: "unreceived", key, ...(isCertain && { untaken: true }) });
   }
 
   /** Has the agent list the successes that a failed block may have held together with a request that is now abandoned. No event shows that failure. */
@@ -159,6 +164,7 @@ export class Losses {
         // The other members of a race often are tasks that store their own results, as in a pool.
         const counts = (success: Success): boolean => combinator === "all" || (value !== undefined && success.value === value);
         if (leftover) leftover.successes = () => (own ? undoable(own) : successesOf(trail, since).filter(counts));
+        if (leftover) leftover.mayBeStored = own === undefined && value === undefined;
         if (combinator !== "all") decide(member);
         if (leftover && leftovers.get(member) === leftover) this.#note(leftover);
         end();

@@ -1,10 +1,11 @@
-/** Classifies why a step's attempt has ended without a result, so that the agent can tell a failure from an unknown outcome. */
+/** Collects the facts about the error of a step's attempt. The agent grades the attempt, and decides what follows. */
 
 import { NotExecuted, OutcomeUnknown, TerminalError } from "../../errors.js";
-import type { Miss, Outcome } from "../transport/frames.js";
-import type { Finding } from "./doubts.js";
-import type { StepPlan } from "./plan.js";
-import { isLostReply } from "./replies.js";
+import { type ErrorClass, RetryAfter } from "../../retry.js";
+import type { Miss } from "../transport/frames.js";
+import { causesOf, hasFailedToConnect, isLostReply, statusOf } from "./replies.js";
+
+const MAX_ERRORS = 64;
 
 /** @param isUnanswered The attempt has sent a request that has no response. A `TerminalError` says that the step knows its outcome anyway. */
 export function causeOf(thrown: unknown, isUnanswered = false): Miss["cause"] {
@@ -13,16 +14,10 @@ export function causeOf(thrown: unknown, isUnanswered = false): Miss["cause"] {
   return thrown instanceof TerminalError ? "terminal" : isUnanswered ? "unsure" : "raised";
 }
 
-/** The agent's rule for the doubt that an attempt leaves. `followsCrash` is set if an earlier run of it was interrupted. */
-export function findingOf({ cause, lookup }: Miss, followsCrash: boolean): Finding {
-  if (lookup === "failed") return "unknown";
-  if (cause !== "raised") return cause === "terminal" ? "none" : "unknown";
-  return lookup === "empty" ? "none" : followsCrash ? "unknown" : undefined;
-}
-
-/** The `outcome` of a `complete` frame, for the agents of releases that ignore its `failure`. */
-export function releasedOutcome({ cause, lookup }: Miss, plan: StepPlan): Outcome {
-  if (lookup === "failed" || cause === "interrupted") return "unknown";
-  if (plan.settles !== undefined) return lookup === "empty" || cause === "terminal" ? "error" : "unknown";
-  return cause === "timed_out" && lookup !== undefined && !plan.idempotent ? "unknown" : "error";
+export function factsOf(thrown: unknown, refusals: readonly ErrorClass[], isUnanswered: boolean): Miss {
+  const isOneOf = (error: unknown, classes: readonly ErrorClass[]): boolean => [...classes, ...refusals].some((type) => error instanceof type);
+  const facts = causesOf(thrown).map((error) => ({ refusal: isOneOf(error, [TerminalError, NotExecuted, RetryAfter]), status: statusOf(error) }));
+  const errors = [...new Map(facts.map((it) => [JSON.stringify(it), it])).values()].slice(0, MAX_ERRORS);
+  const refused = isOneOf(thrown, [NotExecuted]) && !(thrown instanceof OutcomeUnknown);
+  return { cause: causeOf(thrown, isUnanswered), errors, refused, unsent: hasFailedToConnect(thrown) };
 }

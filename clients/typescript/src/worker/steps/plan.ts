@@ -1,7 +1,7 @@
 import type { Payload } from "../../codecs/envelope.js";
 import type { Compensate, StepFunction } from "../../context.js";
 import type { StepLimit } from "../../flow.js";
-import type { RetryPolicy } from "../../retry.js";
+import type { ErrorClass, RetryPolicy } from "../../retry.js";
 import type { LedgerCall, Signature } from "../transport/frames.js";
 import type { Captures } from "./captures.js";
 import type { Effect } from "./environment.js";
@@ -17,6 +17,7 @@ export interface StepPlan {
   /** Reads the variables of another function of the step. It is set if only the role can settle the step. */
   readonly capturesOf?: (fn: object) => Captures;
   readonly retry?: RetryPolicy;
+  readonly refusals?: readonly ErrorClass[];
   readonly timeoutMs?: number;
   readonly heartbeatTimeoutMs?: number;
   /** The cluster performs the step. Without a name, it cancels the child `session`. */

@@ -1,4 +1,4 @@
-/** Recognises the errors after which a request may have taken effect: timeouts, lost connections, and a gateway's status 504. */
+/** Reads the evidence in an error and its causes: timeouts and lost connections, failures to connect, and HTTP statuses. */
 
 const LOST_CODES = new Set<unknown>([
   // Node, and undici behind `fetch`.
@@ -15,7 +15,6 @@ const LOST_CLASSES = new Set<unknown>(["MongoNetworkError", "MongoNetworkTimeout
 const LOST_MESSAGES = new Set<unknown>(["Connection terminated unexpectedly", "Query read timeout", "Command timed out"]);
 /** `DEADLINE_EXCEEDED` and `UNAVAILABLE`, which gRPC also gives to a refused connection. */
 const LOST_GRPC_CODES = new Set<unknown>([4, 14]);
-export const GATEWAY_TIMEOUT = 504;
 
 const UNSENT_CODES = new Set<unknown>(["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "ERR_SOCKET_CONNECTION_TIMEOUT", "UND_ERR_CONNECT_TIMEOUT"]);
 const UNSENT_SYSCALLS = new Set<unknown>(["connect", "getaddrinfo"]);
@@ -36,6 +35,18 @@ export function isLostReply(error: unknown): boolean {
   return chain.some(isLost) && !chain.some(isUnsent);
 }
 
+export function hasFailedToConnect(error: unknown): boolean {
+  return causesOf(error).some((it) => isObject(it) && isUnsent(it));
+}
+
+/** The error, and all that have led to it. The members of an `AggregateError` take its place. */
+export function causesOf(error: unknown): unknown[] {
+  const found = new Set([error]);
+  const membersOf = (it: unknown): unknown[] => (it instanceof AggregateError && Array.isArray(it.errors) ? it.errors : []);
+  for (const link of found) for (const cause of [...chainOf(link), ...membersOf(link)]) found.add(cause);
+  return [...found].filter((it) => membersOf(it).length === 0);
+}
+
 /** Sequelize keeps the driver's error in `original`, and TypeORM in `driverError`. */
 function chainOf(error: unknown): Fields[] {
   const chain: Fields[] = [];
@@ -51,10 +62,9 @@ function isLost(error: Fields): boolean {
   // `AbortSignal.timeout`, or the app's own controller, has ended a request that may have been sent.
   if (error instanceof DOMException) return error.name === "TimeoutError" || error.name === "AbortError";
   const { code, message } = error;
-  const status = statusOf(error);
-  if (status === GATEWAY_TIMEOUT || LOST_CODES.has(code) || LOST_CLASSES.has(error.constructor?.name) || LOST_MESSAGES.has(message)) return true;
+  if (LOST_CODES.has(code) || LOST_CLASSES.has(error.constructor?.name) || LOST_MESSAGES.has(message)) return true;
   // axios has the same code for a reply that breaks off as for a status from 500 on.
-  if (error["isAxiosError"] === true) return code === "ERR_CANCELED" || (code === "ERR_BAD_RESPONSE" && (status ?? 0) < 300);
+  if (error["isAxiosError"] === true) return code === "ERR_CANCELED" || (code === "ERR_BAD_RESPONSE" && statusOf(error) === undefined);
   return "metadata" in error && LOST_GRPC_CODES.has(code);
 }
 
@@ -63,8 +73,9 @@ function isUnsent({ code, syscall, message, constructor }: Fields): boolean {
   return UNSENT_CODES.has(code) || UNSENT_SYSCALLS.has(syscall) || UNSENT_CLASSES.has(type) || message === UNSENT_MESSAGE;
 }
 
-/** The HTTP status that an error or its response carries. The AWS SDK keeps it in `$metadata`. */
-function statusOf(error: Fields): number | undefined {
-  const holders = [error, error["response"], error["$metadata"]].filter(isObject);
-  return holders.flatMap((it) => [it["status"], it["statusCode"], it["httpStatusCode"]]).find((it): it is number => typeof it === "number");
+/** The HTTP status of a failure, which the error or its response carries. The AWS SDK keeps it in `$metadata`. */
+export function statusOf(error: unknown): number | undefined {
+  const holders = isObject(error) ? [error, error["response"], error["$metadata"]].filter(isObject) : [];
+  const statuses = holders.flatMap((it) => [it["status"], it["statusCode"], it["httpStatusCode"]]);
+  return statuses.find((it): it is number => Number.isInteger(it) && Number(it) >= 400 && Number(it) < 600);
 }

@@ -13,6 +13,7 @@ import type { RunFrame, StepFrame } from "../transport/frames.js";
 import { decodeResult, withArguments } from "./arguments.js";
 import { RunningAttempt, type StepOwner, unknownError } from "./attempt.js";
 import { CHANGED, splitUndo } from "./compensations.js";
+import { IN_DOUBT } from "./doubts.js";
 import type { Forecast } from "./forecast.js";
 import { ADVANCED, type Cursor, refuseRetired, repeatAdvances, retire } from "./iterators.js";
 import type { StepPlan } from "./plan.js";
@@ -32,8 +33,6 @@ export class Step {
   #backingOff = false;
   /** False while all attempts were replayed. */
   #hasRun = false;
-  /** The last outcome was unknown, so the next attempt asks the lookup. */
-  #isInDoubt = false;
   #graceMs: number | undefined;
   #hasCaller = true;
   #isUnwanted = false;
@@ -92,6 +91,8 @@ export class Step {
       begin,
       compensates,
       limit: this.plan.limit,
+      // The simulated time of a test is the same in every run.
+      backoff: this.plan.retry?.backoff(this.instance.environment.mock === undefined),
       grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
       timeout_ms: timeoutMs === undefined ? undefined : Math.min(Math.ceil(timeoutMs), 2 ** 50),
       call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...ledger, portable, signature, place, ahead, foreseen, post: address },
@@ -178,10 +179,11 @@ export class Step {
     try {
       if (header.outcome === "ok") return this.#succeeded(header.order, payload);
       if (payload.contentType === "") return this.#wasCutShort(header.outcome === "unknown");
-      this.#isInDoubt = header.outcome === "unknown";
-      const [contentType = "", mark] = payload.contentType.split(CHANGED);
+      const isInDoubt = payload.contentType.endsWith(IN_DOUBT);
+      const [contentType = "", mark] = payload.contentType.slice(0, isInDoubt ? -IN_DOUBT.length : undefined).split(CHANGED);
       if (mark !== undefined) this.#repeat(mark);
-      this.#failed({ contentType, body: payload.body });
+      this.instance.doubts.noteOutcome(this.plan, this.#attempt, isInDoubt);
+      this.#failed({ contentType, body: payload.body }, header.outcome === "unknown", header.backoff_ms ?? 0);
       if (this.answer.done) this.#retireGenerators();
     } catch (error) {
       this.#throw(error);
@@ -223,8 +225,7 @@ export class Step {
   /** Handles an attempt that was interrupted, or else never ran. */
   #wasCutShort(mayHaveActed: boolean): void {
     const { idempotent, unknown } = this.plan;
-    this.#isInDoubt ||= mayHaveActed;
-    this.instance.doubts.noteOutcome(this.plan, this.#attempt, mayHaveActed ? "unknown" : undefined);
+    this.instance.doubts.noteOutcome(this.plan, this.#attempt, mayHaveActed || undefined);
     const canContinue = !mayHaveActed || idempotent === true || unknown !== undefined;
     if (!this.instance.edition.rules.settlesCalls || !canContinue) throw unknownError(this.plan);
     if (!this.answer.done) this.#beginAttempt();
@@ -237,7 +238,7 @@ export class Step {
     // The copy releases the buffer that the frame was read into.
     if (undo) instance.compensations.add({ key, name, order, result: withArguments({ contentType, body: Buffer.from(body) }, plan.recorded), undo });
     instance.compensations.watch(plan);
-    instance.doubts.noteOutcome(plan, this.#attempt, "none");
+    instance.doubts.noteOutcome(plan, this.#attempt, false);
     if (changed !== undefined) this.#repeat(changed);
     this.#retireGenerators();
     if (this.#running?.knowsStop ?? instance.memos.get(`partial/${key}`) !== undefined) {
@@ -251,19 +252,15 @@ export class Step {
     }
   }
 
-  #failed(payload: Payload): void {
+  #failed(payload: Payload, isUnknown: boolean, backoffMs: number): void {
     // A compensation makes one new attempt per incarnation, so the agent's restarts provide the backoff and the limit.
     if (this.plan.compensates !== undefined && !this.#hasRun) return this.#beginAttempt();
-    const { retry, delayMs, finding } = failures.decision(payload);
-    this.instance.doubts.noteOutcome(this.plan, this.#attempt, finding, retry);
+    const { retry, delayMs } = failures.decision(payload);
     // After a doubt, an equal call must look the effect up instead of starting afresh.
-    this.#isSpent = !retry && !this.#isInDoubt;
+    this.#isSpent = !retry && !isUnknown;
     if (!retry || this.answer.done || (this.plan.retry ?? delayMs) === undefined) return this.#reject(payload);
-    const { environment, progress } = this.instance;
     const key = `${this.plan.key}/${this.#attempt}/wait`;
-    // Replays and the copies of a role ask for the same wait. The simulated time of a test is the same in every run.
-    const draw = environment.mock ? undefined : parseInt(progress.deriveUuid(`jitter/${key}`).slice(0, 4), 16) / 0xffff;
-    const ms = delayMs ?? this.plan.retry?.delayMs(this.#attempt, draw) ?? 0;
+    const ms = delayMs ?? backoffMs;
     if (ms === 0) return this.#beginAttempt();
     this.#backingOff = true;
     this.#request = this.instance.requests.send({ type: "sleep", key, ms });
@@ -299,7 +296,7 @@ export class Step {
     this.#running.isUnwanted = this.#isUnwanted;
     if (frame.supplied !== undefined) return this.#running.supply(frame.supplied);
     if (frame.timed_out) return this.#running.reportTimeout();
-    this.#running.start(this.#caller, frame.unknown === true || this.#isInDoubt || this.plan.settles !== undefined);
+    this.#running.start(this.#caller, frame.lookup === true || (this.plan.settles !== undefined && !this.plan.idempotent));
     if (this.#graceMs !== undefined) this.#running.interruptAfter(this.#graceMs);
   }
 }

@@ -2,13 +2,14 @@
 
 import type { Readable } from "node:stream";
 
-import { NO_VALUE } from "../../codecs/envelope.js";
+import { JSON_TYPE, NO_VALUE, type Payload } from "../../codecs/envelope.js";
 import { maskPreview, maskSecrets } from "../../masking.js";
 import { steadyMs } from "../../real-time.js";
 import { whenBlocked } from "./answer.js";
 import type { FromWorker, Receive, ToWorker, Write } from "./frames.js";
 
 export const PREFIX_BYTES = 16;
+const PREVIEW_BYTES = 1100;
 const TEXT_KEYS = ["error", "traceback", "text"] as const;
 const LARGE_BYTES = 64 << 10;
 /** A role that computes between its sends may not block for a long time. */
@@ -49,7 +50,8 @@ export function frameWriter<Header extends object = FromWorker>(socket: { write(
     if (batch.length > 0) socket.write(Buffer.concat(batch));
     batch = [];
   };
-  return (instance, header, { contentType, body } = NO_VALUE) => {
+  return (instance, header, payload = NO_VALUE) => {
+    const { contentType, body } = withMasksNoted(header, payload);
     if (batch.length === 0) {
       deadline = steadyMs() + MAX_BATCH_MS;
       whenBlocked(flush);
@@ -74,6 +76,14 @@ export function frameHead(instance: bigint, header: object, bodyBytes = 0): Buff
   head.writeUInt32BE(bodyBytes, 12);
   head.write(json, PREFIX_BYTES);
   return head;
+}
+
+/** A parent or an `on failure` branch gets a masked error from the body. The timeline omits a value that is marked as holding a credential. */
+function withMasksNoted({ type, error }: { type?: string; error?: string }, payload: Payload): Payload {
+  if ((type === "done" || type === "failed") && error !== undefined && maskSecrets(error) !== error) return { contentType: "text/plain", body: Buffer.from(error) };
+  if ((type !== "send" && type !== "call") || !payload.contentType.startsWith(JSON_TYPE)) return payload;
+  const start = payload.body.toString("utf8", 0, PREVIEW_BYTES);
+  return maskPreview(start) === start ? payload : { ...payload, contentType: payload.contentType.replace(JSON_TYPE, `${JSON_TYPE};credential`) };
 }
 
 /** Masks the keys that only people read. The error of a `reply` is the answer to a client. */

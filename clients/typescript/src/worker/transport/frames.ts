@@ -3,6 +3,7 @@
 import type { Payload } from "../../codecs/envelope.js";
 import type { Restart } from "../../replication.js";
 import type { TraceHeaders } from "../../tracing.js";
+import type { Backoff } from "../../retry.js";
 
 /** Begins the key of a memo with a reading of a clock. */
 export const CLOCK_MEMO = "clock/";
@@ -171,6 +172,8 @@ export interface RunFrame {
   type: "run";
   request: number;
   unknown?: boolean;
+  /** The step may have acted, and is not idempotent. */
+  lookup?: boolean;
   timed_out?: boolean;
   /** JSON that an operator has supplied as the result. It overrides `timed_out`. */
   supplied?: string;
@@ -193,7 +196,7 @@ export interface RunFrame {
 
 export type StepFrame =
   | RunFrame
-  | { type: "result"; request: number; outcome: Outcome; order: number; now: number; assigned?: string }
+  | { type: "result"; request: number; outcome: Outcome; order: number; now: number; assigned?: string; backoff_ms?: number }
   | { type: "fired"; request: number; now: number };
 
 /** The recorded steps that follow the request `after`. The body has their results. */
@@ -213,6 +216,7 @@ export type ToWorker =
   | { type: "signal"; request: number; number: number; now: number; unheard?: boolean }
   | { type: "credit"; bytes: number }
   | { type: "stop" | "cancel"; reason?: string }
+  | { type: "compensate"; order: number }
   | { type: "due"; stop?: boolean }
   | { type: "abort"; abandoned?: boolean; stopping?: boolean }
   | { type: "stopping"; instance: number }
@@ -224,6 +228,7 @@ export type Request =
   | { type: "receive"; from: string | undefined; take?: Take }
   | {
       type: "step";
+      backoff?: Backoff | undefined;
       key: string;
       name: string;
       attempt: number;
@@ -239,7 +244,7 @@ export type Request =
 
 export type FromWorker =
   | (Request & { request: number })
-  | { type: "hello"; protocol: 2; editions: Record<string, number> }
+  | { type: "hello"; protocol: 3; editions: Record<string, number> }
   | { type: "send"; to: string; label: string; place?: string }
   | {
       type: "call";
@@ -285,6 +290,7 @@ export type FromWorker =
   | { type: "abandon"; key: string; attempt: number; grace_ms: number | undefined; interrupted: true | undefined }
   | { type: "rejoin"; key: string; attempt: number }
   | { type: "omitted"; name: string; error: string | undefined }
+  | { type: "compensable"; orders: number[]; more: boolean }
   | { type: "output" | "stopped" | "cancelled" | "aborted" };
 
 export type Write<Header = FromWorker> = (instance: bigint, header: Header, payload?: Payload) => void;
@@ -299,9 +305,16 @@ export type Adopted = readonly [AdoptFrame, Payload];
 /** How an attempt has ended without a result. */
 export interface Miss {
   cause: "raised" | "terminal" | "unsure" | "timed_out" | "unstorable" | "interrupted";
-  lookup: "unused" | "failed" | "empty" | undefined;
-  retry: boolean;
-  pause?: true;
+  lookup?: "unused" | "failed" | "empty" | undefined;
+  retry?: boolean;
+  /** The thrown error, and all that have led to it. */
+  errors?: { refusal: boolean; status: number | undefined }[];
+  /** The thrown error is `NotExecuted`, or one of the step's `refusals`. */
+  refused?: boolean;
+  /** The code has failed to connect. */
+  unsent?: boolean;
+  /** Only the role can settle the step, so the outcome has to say whether it is in doubt. */
+  settles_itself?: boolean;
   /** The code has read its idempotency key. */
   keyed?: true | undefined;
   /** A compensation has asked for this wait before its next attempt. */
