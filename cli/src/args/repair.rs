@@ -67,6 +67,9 @@ pub(crate) struct Answers {
     /// After a pause for results that no code has taken: this step is not compensated. Repeatable
     #[arg(long, value_name = "NAME", conflicts_with_all = ["rollback", "accept_changes"])]
     pub(crate) keep: Vec<String>,
+    /// After a pause for results that no code has taken: compensate this step. Repeatable
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["rollback", "accept_changes"])]
+    pub(crate) undo: Vec<String>,
     /// After the pause of a repair: this answer no longer counts; `callback` withdraws those URLs, and makes new ones. Repeatable
     #[arg(long, value_name = "NAME", conflicts_with_all = ["rollback", "accept_changes"])]
     pub(crate) ask_again: Vec<String>,
@@ -77,7 +80,7 @@ pub(crate) struct Answers {
 
 impl Answers {
     pub(crate) fn is_given(&self) -> bool {
-        !self.keep.is_empty() || !self.ask_again.is_empty() || !self.confirm.is_empty()
+        [&self.keep, &self.undo, &self.ask_again, &self.confirm].iter().any(|names| !names.is_empty())
     }
 
     pub(crate) fn action(&self) -> AppAction {

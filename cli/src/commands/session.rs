@@ -271,6 +271,7 @@ async fn run_on_one(command: &Session, client: &Client, output: &Output) -> Resu
                 accept_changes: *accept_changes,
                 undone: undone.clone(),
                 keep: answers.keep.clone(),
+                undo: answers.undo.clone(),
                 ask_again: answers.ask_again.clone(),
                 confirm: answers.confirm.clone(),
                 ..control_request(id, answers.action(), why.reason.as_deref())

@@ -185,15 +185,17 @@ pub(super) fn orphans(steps: &[v1::AppAffectedStep], limit: usize) -> String {
         ("refused", "refused steps, which a stopped role asked for outside `ctx.cleanup`", ""),
         ("failed", "failed cleanups", ": "),
         ("changed", "changed requests, which got the outcomes of the recorded ones", ": "),
+        ("unclear", "unclear failures, whose errors do not show whether the steps have taken effect", ""),
     ];
     let group_of = |step: &v1::AppAffectedStep| groups.iter().position(|(fate, ..)| *fate == step.fate).unwrap_or(0);
     let mut lines = Vec::new();
     for (at, (_, heading, separator)) in groups.iter().enumerate() {
         let mut group = steps.iter().take(limit).filter(|step| group_of(step) == at).peekable();
         lines.extend(group.peek().map(|_| (*heading).to_owned()));
-        for v1::AppAffectedStep { role, key, name, arguments, .. } in group {
+        for v1::AppAffectedStep { role, key, name, arguments, count, .. } in group {
             let key = if key.is_empty() { String::new() } else { format!(" ({key})") };
-            lines.push(shown(&format!("{role}  {name}{separator}{arguments}{key}")));
+            let others = if *count > 1 { format!(", and {} more of this name", count - 1) } else { String::new() };
+            lines.push(shown(&format!("{role}  {name}{separator}{arguments}{key}{others}")));
         }
     }
     if steps.len() > limit {

@@ -122,7 +122,7 @@ pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Op
         Session::Resume { session: None, bulk, rollback, accept_changes, answers, why, .. } => {
             request.reason = why.text();
             (request.keep, request.ask_again) = (answers.keep.clone(), answers.ask_again.clone());
-            request.confirm.clone_from(&answers.confirm);
+            (request.confirm, request.undo) = (answers.confirm.clone(), answers.undo.clone());
             request.rollback = *rollback;
             request.accept_changes = *accept_changes;
             let is_for_stranded = *accept_changes && bulk.filter.stranded;

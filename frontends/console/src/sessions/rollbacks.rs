@@ -22,7 +22,11 @@ pub fn json(it: &v1::AppRollback) -> Json {
 }
 
 pub fn step(it: &v1::AppAffectedStep) -> Json {
-    json!({"role": it.role, "key": it.key, "name": it.name, "fate": it.fate, "arguments": it.arguments})
+    let mut step = json!({"role": it.role, "key": it.key, "name": it.name, "fate": it.fate, "arguments": it.arguments});
+    if it.count > 0 {
+        step["count"] = it.count.into();
+    }
+    step
 }
 
 pub fn resolution(it: &v1::AppResolution) -> Json {

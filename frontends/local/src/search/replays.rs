@@ -2,6 +2,7 @@
 
 use rekindle_model::journal::Verdict;
 use rekindle_wire::frames::FromWorker;
+use rekindle_wire::outcomes::{Cause, Miss};
 
 use super::messages::State;
 use super::players::{Player, Wait};
@@ -26,7 +27,10 @@ impl Replays {
 fn leaves_code_running(header: &FromWorker) -> bool {
     matches!(
         header,
-        FromWorker::Complete { outcome: Verdict::Unknown, .. } | FromWorker::Straggling { .. } | FromWorker::Late(_)
+        FromWorker::Complete { outcome: Verdict::Unknown, .. }
+            | FromWorker::Complete { failure: Some(Miss { cause: Cause::TimedOut, lookup: Some(_), .. }), .. }
+            | FromWorker::Straggling { .. }
+            | FromWorker::Late(_)
     )
 }
 

@@ -284,6 +284,12 @@ impl World {
             }
             Effect::Write(process, mut frame) => {
                 self.resolve(&mut frame);
+                // The replay of an export has no secrets, so its asterisks stay.
+                if let Some(content_type) = frame.header.content_type_mut()
+                    && let Some((rest, _)) = rekindle_model::values::payload::split_secrets(content_type)
+                {
+                    *content_type = rest;
+                }
                 if frame.instance.0 != 0 && self.instances.insert(frame.instance, process).is_none() {
                     let app = self.processes.get(&process).map_or("", String::as_str);
                     out.notice(&Notice::Launched { instance: frame.instance.0, app });

@@ -35,7 +35,7 @@ import { Problem, call } from "../calls.js";
  *   roles: Role[], questions: Question[], recoveries: Recovery[], rollbacks: Rollback[], patches_off: string[],
  *   published: {role: string, payload: unknown, payload_content_type?: string}[],
  *   orphaned_steps: Orphan[], resolved_steps: {step: Orphan, time_ms: number, who: string, reason: string}[]}} Session
- * @typedef {{role: string, key: string, name: string, arguments: string, fate: string}} Orphan
+ * @typedef {{role: string, key: string, name: string, arguments: string, fate: string, count?: number}} Orphan
  * @typedef {{number: number, time_ms: number, duration_ms: number | null, outcome: string, error: string | null}} Attempt
  * @typedef {{kind: string, time_ms: number, role?: string, name?: string, outcome?: string, duration_ms?: number | null,
  *   arguments?: string | null, payload?: string | null, result?: string | null, error?: string | null, attempts?: Attempt[],

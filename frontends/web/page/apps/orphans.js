@@ -13,6 +13,7 @@ const ORPHAN_GROUPS = {
   refused: ["Refused steps", "A stopped role asked for these steps outside ctx.cleanup, so they did not run."],
   failed: ["Failed cleanups", "These roles raised an error while they cleaned up."],
   changed: ["Changed requests", "A replay made these requests with other arguments. They got the recorded outcomes, and did not run again."],
+  unclear: ["Unclear failures", "These steps failed with errors that show neither a refusal nor a lost reply. They may have taken effect, and were neither repeated nor undone."],
 };
 
 /**
@@ -29,9 +30,10 @@ export async function askForReason(question, act, label = "Reason") {
 }
 
 /** @param {Orphan} step */
-function describe({ role, key, name, arguments: text, fate }) {
+function describe({ role, key, name, arguments: text, fate, count = 1 }) {
   const isExplained = fate === "changed" || fate === "failed";
-  return [html("code", {}, isExplained ? name : name + text), ` of ${role} `, key !== "" && html("small", {}, `(${key})`), isExplained && `: ${text}`];
+  return [html("code", {}, isExplained ? name : name + text), ` of ${role} `, key !== "" && html("small", {}, `(${key})`), isExplained && `: ${text}`,
+    count > 1 && `, and ${count - 1} more of this name`];
 }
 
 /**

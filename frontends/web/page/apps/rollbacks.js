@@ -143,7 +143,7 @@ function undecidedAnswers({ steps }) {
 }
 
 /**
- * Resumes a session. If its repair needs decisions about effects, answers or URLs, asks for each flag that the refusal offers.
+ * Resumes a session. If it needs decisions about effects, answers or URLs, asks for each flag that the refusal offers.
  * @param {string} id
  */
 export async function resume(id) {
@@ -154,13 +154,17 @@ export async function resume(id) {
     const [cause, hint = ""] = problem instanceof Problem && problem.status === 400 ? problem.message.split("\nhint: ") : [];
     const names = [...new Set([...hint.matchAll(/`--keep (.+?)` if /g)].map(([, name]) => name))];
     const effects = [...hint.matchAll(/--confirm (?:'([^']*)'|([^\s`]+))/g)].map(([, quoted, word]) => quoted ?? word);
-    if (names.length + effects.length === 0) throw problem;
+    const untaken = [...hint.matchAll(/`--undo (?:'([^']*)'|([^\s`]+))/g)].map(([, quoted, word]) => quoted ?? word);
+    if (names.length + effects.length + untaken.length === 0) throw problem;
     const doubt = `${cause.replace(`session \`${id}\` was not resumed: `, "").replace(/^./, (first) => first.toUpperCase())}.`;
     const repeats = effects.map((name, at) => confirmBox(at, name));
     const choices = names.map((name, at) => keepBox(at, name === "callback" ? "An answer through the old URL" : `The answer ${name}`));
-    const reason = await askForReason([html("b", {}, `Resume ${id}?\n`), withCode(doubt), repeats, choices], "Resume the session");
+    const undoings = untaken.map((name, at) => html("label", {}, html("input", { type: "checkbox", id: `undo-${at}` }), ` Compensate ${name}. Otherwise it is kept.`));
+    const reason = await askForReason([html("b", {}, `Resume ${id}?\n`), withCode(doubt), repeats, choices, undoings], "Resume the session");
     if (reason === undefined) return "";
-    await call(path, { method: "POST", body: JSON.stringify({ reason, confirm: confirmed(effects), ...chosenAnswers(names) }) });
+    const undo = untaken.filter((_, at) => isChecked(`undo-${at}`));
+    const chosen = untaken.length > 0 ? { undo, keep: untaken.filter((name) => !undo.includes(name)) } : chosenAnswers(names);
+    await call(path, { method: "POST", body: JSON.stringify({ reason, confirm: confirmed(effects), ...chosen }) });
   }
   return "Resume requested.";
 }

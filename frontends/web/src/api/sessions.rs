@@ -299,6 +299,8 @@ pub(super) struct Control {
     ask_again: Vec<String>,
     #[serde(default)]
     confirm: Vec<String>,
+    #[serde(default)]
+    undo: Vec<String>,
     sizes: Option<BTreeMap<String, u32>>,
 }
 
@@ -312,7 +314,9 @@ pub(super) async fn control(
         "cancel" => AppAction::Cancel,
         "terminate" => AppAction::Terminate,
         "pause" => AppAction::Pause,
-        "resume" if control.keep.is_empty() && control.ask_again.is_empty() && control.confirm.is_empty() => {
+        "resume"
+            if [&control.keep, &control.undo, &control.ask_again, &control.confirm].iter().all(|it| it.is_empty()) =>
+        {
             AppAction::Resume
         }
         "resume" => AppAction::ResumeRepair,
@@ -323,7 +327,7 @@ pub(super) async fn control(
     let (request_id, reason) = (request_id(&headers, &name, &id), control.reason.unwrap_or_default());
     let sizes = control.sizes.into_iter().flatten().collect();
     let (action, rollback, force) = (action.into(), control.rollback, control.force == Some(true));
-    let Control { accept_changes, undone, keep, ask_again, confirm, .. } = control;
+    let Control { accept_changes, undone, keep, ask_again, confirm, undo, .. } = control;
     let request = v1::AppControlRequest {
         request_id,
         id,
@@ -337,6 +341,7 @@ pub(super) async fn control(
         keep,
         ask_again,
         confirm,
+        undo,
     };
     let reply = client.control_app_session(request).await?;
     Ok(with_findings(no_content(), &reply.unchecked, &reply.warning))
