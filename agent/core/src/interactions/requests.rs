@@ -228,7 +228,6 @@ fn queue(
             let [on_start, on_finish] = waits.clone().map(|wait| wait.map(|(_, key)| key));
             let (id, app) = (child_id(track, env, &name), excerpt(&app, limits::LABEL_BYTES));
             let detached = on_finish.is_none();
-            let flow = Flow { key: bounded_key(&flow.key), fair_key: bounded_key(&flow.fair_key), ..flow };
             let child = ChildRequest {
                 app,
                 id,
@@ -238,7 +237,7 @@ fn queue(
                 on_finish,
                 detached,
                 sizes,
-                flow,
+                flow: Flow { key: bounded_key(&flow.key), fair_key: bounded_key(&flow.fair_key), ..flow },
                 is_protected: protected,
                 labels,
             };
