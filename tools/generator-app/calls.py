@@ -6,9 +6,12 @@ import asyncio
 import contextlib
 import hashlib
 import os
+import sqlite3
 import threading
 from dataclasses import dataclass
+from email.message import Message
 from typing import Any
+from urllib.error import HTTPError
 
 from world import World
 
@@ -55,6 +58,19 @@ async def halt(world: World, id: int, moment: str) -> None:
         world.note("leave", id)
 
 
+class SoldOut(Exception):
+    """A class of the app, which needs no declaration."""
+
+
+ERRORS: dict[str, type[Exception]] = {
+    "": ConnectionRefusedError,
+    "own": SoldOut,
+    "skip": rekindle.NotExecuted,
+    "bug": KeyError,
+    "unique": sqlite3.IntegrityError,
+}
+
+
 class _Unstorable:
     def __init__(self, receipt: str) -> None:
         self.receipt, self.lock = receipt, threading.Lock()
@@ -78,6 +94,8 @@ class Call:
     troubles: int
     retries: int
     undo_errors: int
+    error: str = ""
+    is_lost_early: bool = False
 
     async def buy(self) -> Any:
         """Has an effect."""
@@ -102,13 +120,20 @@ class Call:
         key = hashlib.sha256(request.encode()).hexdigest()[:16] if "urn:uuid:" in request else rekindle.idempotency_key()
         return f"{request}|{key}" + (f"-{os.getpid()}" if self.is_traced and self.is_read else "")
 
+    def _failure(self, receipt: str) -> Exception:
+        if self.trouble != "lost":
+            self.world.note("raised", self.id, receipt)
+        if self.error.isdigit():
+            return HTTPError("/orders", int(self.error), "failed", Message(), None)
+        return ConnectionResetError(self.id) if self.trouble == "lost" else ERRORS[self.error](str(self.id))
+
     async def _perform(self, function: str) -> Any:
         world, receipt = self.world, self._receipt(function)
         await self._reach("before")
         trouble = self.trouble if world.is_among_first(self.troubles, "trouble", self.id) else None
         is_last = rekindle.step_attempt() > self.retries
-        if trouble == "refuse":
-            raise ConnectionRefusedError(self.id)
+        if trouble == "refuse" or (trouble == "lost" and self.is_lost_early):
+            raise self._failure(receipt)
         # A provider answers a known key as it did before.
         if trouble == "decline" and receipt not in world.values("effect", self.id):
             raise rekindle.TerminalError("declined")
@@ -117,12 +142,8 @@ class Call:
             await _delay_despite_cancellation()
         world.note("effect", self.id, receipt)
         match trouble:
-            case "reset":
-                if is_last:
-                    world.note("last error", self.id, receipt)
-                raise ConnectionRefusedError(self.id)
-            case "lost":
-                raise ConnectionResetError(self.id)
+            case "reset" | "lost":
+                raise self._failure(receipt)
             case "hang":
                 await asyncio.Event().wait()
             case "late":

@@ -19,6 +19,8 @@ export interface Call {
   troubles: number;
   retries: number;
   undoErrors: number;
+  error: string;
+  isLostEarly: boolean;
 }
 
 interface Done {
@@ -33,6 +35,17 @@ async function crashOnce({ world, id, crash }: Call, place: string): Promise<voi
   await new Promise(() => undefined);
 }
 
+export class SoldOut extends Error {}
+
+function failure({ world, id, trouble, error }: Call, receipt: string): Error {
+  if (trouble !== "lost") note(world, "raised", id, receipt);
+  if (Number(error) > 0) return Object.assign(new Refused(), { status: Number(error) });
+  if (error === "own") return new SoldOut();
+  if (error === "skip") return new NotExecuted();
+  if (error === "bug") return new RangeError("a planned error");
+  return Object.assign(new Refused(), { code: trouble === "lost" ? "ECONNRESET" : error === "unique" ? "23505" : "ECONNREFUSED" });
+}
+
 async function perform(call: Call, verb: string): Promise<Done> {
   const { world, id } = call;
   const request = `${call.request}|${verb}`;
@@ -41,7 +54,7 @@ async function perform(call: Call, verb: string): Promise<Done> {
   await crashOnce(call, "before");
   const trouble = isAmongFirst(world, call.troubles, "trouble", id) ? call.trouble : null;
   const isLast = (current()?.attempt ?? 1) > call.retries;
-  if (trouble === "refuse") throw new Refused();
+  if (trouble === "refuse" || (trouble === "lost" && call.isLostEarly)) throw failure(call, receipt);
   if (trouble === "decline" && !values(world, "effect", id).includes(receipt)) throw new TerminalError("declined");
   if (trouble === "late") {
     note(world, "sent", id);
@@ -50,10 +63,8 @@ async function perform(call: Call, verb: string): Promise<Done> {
   note(world, "effect", id, receipt);
   switch (trouble) {
     case "reset":
-      if (isLast) note(world, "last error", id, receipt);
-      throw new Refused();
     case "lost":
-      throw Object.assign(new Refused(), { code: "ECONNRESET" });
+      throw failure(call, receipt);
     case "hang":
       await setTimeout(DELAY_MS);
       throw new Refused();
@@ -110,4 +121,4 @@ function declareSteps(chosen: string[], options: object): void {
   }
 }
 
-declareSteps([], {});
+declareSteps([], { refusals: SoldOut });

@@ -8,8 +8,9 @@ import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Any
+from urllib.error import HTTPError
 
-from calls import TIMEOUT, Call, halt, undo
+from calls import ERRORS, TIMEOUT, Call, halt, undo
 from world import Op, World
 
 import rekindle
@@ -20,8 +21,9 @@ _FAILURES: dict[type[Exception], str] = {
     rekindle.StepTimeout: "timeout",
     rekindle.PayloadError: "unstorable",
     rekindle.TerminalError: "error",
-    ConnectionRefusedError: "error",
     ConnectionResetError: "error",
+    HTTPError: "error",
+    **dict.fromkeys(ERRORS.values(), "error"),
 }
 _MODES: dict[str, dict[str, Any]] = {
     "replay": {},
@@ -126,7 +128,7 @@ class Task:
         request = f"{id}|{action['argument']}|{self._basis_of(action)}|{url}"
         is_read = action["kind"] == "read"
         trouble, retries = action.get("trouble"), action.get("retries", 0)
-        script = trouble, action.get("troubles", 0), retries, action.get("undo_errors", 0)
+        script = trouble, action.get("troubles", 0), retries, action.get("undo_errors", 0), action.get("error", ""), "is_lost_early" in action
         call = Call(request, self.world, id, action.get("crash"), action.get("halt"), "traced" in action, is_read, *script)
         owner = call if is_bound else Call
         function: Callable[..., Awaitable[str]] = getattr(owner, action["function"])

@@ -1,8 +1,8 @@
 /** Runs the oracle's plans with the TypeScript SDK, as `plans.py` does with the Python SDK. */
 
-import { type App, type Context, OutcomeUnknown, PayloadError, StepTimeout, TerminalError } from "rekindle";
+import { type App, type Context, NotExecuted, OutcomeUnknown, PayloadError, StepTimeout, TerminalError } from "rekindle";
 
-import { reverse, steps } from "./calls.js";
+import { SoldOut, reverse, steps } from "./calls.js";
 import { Refused, type World, isAmongFirst, noise, note, values } from "./world.js";
 
 /** An action has only the fields of its kind. */
@@ -20,6 +20,8 @@ interface Action {
   branches: [Action[], Action[]];
   trouble?: string;
   troubles?: number;
+  error?: string;
+  is_lost_early?: boolean;
   retries?: number;
   repeats?: number;
   backoff_ms?: number;
@@ -68,6 +70,9 @@ const FAILURES = [
   [PayloadError, "unstorable"],
   [TerminalError, "error"],
   [Refused, "error"],
+  [SoldOut, "error"],
+  [NotExecuted, "error"],
+  [RangeError, "error"],
 ] as const;
 
 function aspectsOf({ kind, reversible, recovery, retries, backoff_ms, trouble, limited }: Action): unknown[] {
@@ -86,8 +91,8 @@ async function runStep(task: Task, action: Action, url: string, repeated = 0): P
   const declared = steps.get([action.name, action.function, ...aspectsOf(action)].join());
   if (declared === undefined) throw new TerminalError(`step ${id} is not declared`);
   try {
-    const undoErrors = action.undo_errors ?? 0;
-    const { receipt } = await declared({ request, world: task.world, id, crash, trouble, troubles, retries, undoErrors });
+    const { undo_errors: undoErrors = 0, error = "", is_lost_early: isLostEarly = false } = action;
+    const { receipt } = await declared({ request, world: task.world, id, crash, trouble, troubles, retries, undoErrors, error, isLostEarly });
     note(task.world, "seen", id, receipt);
     task.basis = receipt.slice(receipt.lastIndexOf("|") + 1);
     return receipt;

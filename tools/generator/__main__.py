@@ -31,6 +31,7 @@ from .oracle.client import Trial
 from .oracle.coverage import Coverage
 from .oracle.outages import Outages
 from .oracle.plans.complications import complicate
+from .oracle.plans.errors import vary_errors
 from .oracle.plans.lost_replies import lose_replies
 from .oracle.plans.outlines import outline
 from .oracle.plans.repairs import repairable
@@ -193,7 +194,7 @@ def _run_plans(options: argparse.Namespace, binary: Path, app: Path, directory: 
             if has_repairs and seed % _REPAIR_EVERY_SEEDS == 0:
                 plan = repairable(outline(seed))
             else:
-                plan = outline(seed) if options.basic else lose_replies(complicate(outline(seed)))
+                plan = outline(seed) if options.basic else vary_errors(lose_replies(complicate(outline(seed))))
             return Sweep(trial, blackouts, plan, path) if blackouts else trial(plan, path)
 
         has_passed = asyncio.run(_search(options, cluster.endpoints, killer, prepare, blackouts))

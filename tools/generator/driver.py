@@ -90,7 +90,8 @@ class Run:
             for child in children:
                 history.statuses[child] = await self._finish(self._client.session(child), deadline)
         for id in history.statuses:
-            self.orphaned_steps[id] = (await self._client.session(id).status()).orphaned_steps
+            # The steps of these programs raise no error after their effects, so an unclear one accounts for nothing.
+            self.orphaned_steps[id] = [it for it in (await self._client.session(id).status()).orphaned_steps if it.fate != "unclear"]
 
     async def _check_now(self, deadline: float) -> list[Violation]:
         await self._collect(deadline)

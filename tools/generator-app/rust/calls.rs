@@ -1,6 +1,7 @@
 //! The steps of plans, as in `../calls.py`.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io;
 use std::time::Duration;
 
 use rekindle_sdk::{Error, Result, attempt, idempotency_key};
@@ -21,6 +22,8 @@ pub(crate) struct Script {
     troubles: usize,
     pub(crate) retries: u32,
     undo_errors: usize,
+    error: String,
+    is_lost_early: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -47,7 +50,26 @@ impl Serialize for Unstorable {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("sold out")]
+pub(crate) struct SoldOut;
+
 impl Call {
+    fn fail(&self, receipt: &str) -> Result<Done> {
+        let is_lost = self.script.trouble == "lost";
+        if !is_lost {
+            self.world.note("raised", self.id, receipt)?;
+        }
+        Err(match self.script.error.as_str() {
+            status if let Ok(status) = status.parse() => ureq::Error::StatusCode(status).into(),
+            "own" => SoldOut.into(),
+            "skip" => Error::not_executed().into(),
+            "" if is_lost => io::Error::from(io::ErrorKind::ConnectionReset).into(),
+            "" => io::Error::from(io::ErrorKind::ConnectionRefused).into(),
+            other => other.into(),
+        })
+    }
+
     async fn crash_once(&self, place: &str) -> Result {
         if self.script.crash == place && self.world.is_among_first(1, "crash", self.id)? {
             self.world.request_kill()?;
@@ -73,7 +95,8 @@ impl Call {
         let trouble = if world.is_among_first(script.troubles, "trouble", id)? { script.trouble.as_str() } else { "" };
         let is_last = attempt()? > script.retries;
         match trouble {
-            "refuse" => return Err("refused".into()),
+            "refuse" => return self.fail(&receipt),
+            "lost" if script.is_lost_early => return self.fail(&receipt),
             "decline" if !world.values("effect", id)?.contains(&receipt.as_str().into()) => {
                 return Err(Error::terminal("declined").into());
             }
@@ -85,13 +108,7 @@ impl Call {
         }
         world.note("effect", id, &receipt)?;
         match trouble {
-            "reset" => {
-                if is_last {
-                    world.note("last error", id, &receipt)?;
-                }
-                return Err("reset".into());
-            }
-            "lost" => return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()),
+            "reset" | "lost" => return self.fail(&receipt),
             "hang" => std::future::pending().await,
             "late" => {
                 world.note("arrived", id, ())?;

@@ -9,7 +9,7 @@ use rekindle_sdk::{App, Context, Error, ErrorKind, Message, OnOrphan, Result, Re
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::calls::{BUY, Call, Done, SELL, Script, TIMEOUT, look_up, reverse};
+use crate::calls::{BUY, Call, Done, SELL, Script, SoldOut, TIMEOUT, look_up, reverse};
 use crate::world::World;
 
 const PAIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/generator-app/pair.scr");
@@ -182,6 +182,7 @@ impl<'a> Task<'a> {
             script: action.script.clone(),
         };
         let step = self.ctx.run_as(&action.name, if action.function == "buy" { BUY } else { SELL }, call);
+        let step = step.refusals(|error| error.is::<SoldOut>());
         let step = match action.recovery.as_str() {
             _ if action.kind == "read" => step.readonly(),
             "idempotent" => step.idempotent(),
@@ -212,7 +213,7 @@ impl<'a> Task<'a> {
             ErrorKind::OutcomeUnknown => "unknown",
             ErrorKind::StepTimeout => "timeout",
             ErrorKind::Payload => "unstorable",
-            ErrorKind::Step | ErrorKind::Terminal => "error",
+            ErrorKind::Step | ErrorKind::Terminal | ErrorKind::NotExecuted => "error",
             _ => return Err(error.into()),
         };
         Ok(Err(failure))

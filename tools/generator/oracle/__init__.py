@@ -4,8 +4,8 @@ Its programs are plans, in which each execution of a round takes another variant
 the steps write, and what the client was told.
 
 Plans mix steps of all three classes, waits, callbacks, children and pools with complications, kills of workers, agents
-and leaders, and an operator's commands. In some, the provider acts and then loses its reply, and the role itself
-repeats a step that has failed or timed out.
+and leaders, and an operator's commands. Providers refuse, fail with an unclear error or lose their replies, before
+or after they act. The role itself may repeat a step that has failed or timed out.
 
 In Python, every third plan is deterministic and repairs one step. The operator gives it a receipt that no step has
 returned, after it has succeeded or failed, or while it is in doubt. The judge puts that receipt in the place of the

@@ -176,7 +176,7 @@ class Trial:
         session.evidence.has_lost_agent = self._outages.lost_agents > self._earlier_lost_agents or marker(self._path).exists()
         if info.status != "completed":
             await session.record_children()
-        if session.evidence.of("last error") or any(map(is_callback, session.evidence.orphans)):
+        if any(map(is_callback, session.evidence.orphans)):
             await session.record_log()
         if self._kinds & {"publish", "approval"}:
             session.evidence.published = await session.handle.query(self._plan.main, wait=0)

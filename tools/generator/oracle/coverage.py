@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from itertools import product
+from itertools import compress, product
 from pathlib import Path
 
 from ..history import Event
 from .evidence import Evidence
-from .plans import Action, Plan
+from .plans import REFUSALS, Action, Plan
 
 _TROUBLES = {
     "refuse": "raises",
@@ -29,8 +29,9 @@ _EVENTS = {
     "delivered": "callback",
     "repair": "operator's repair",
 }
+_GRADES = ("refusal", "unclear error", "status 504")
 _SHAPES = {"pool": "pool", "duo": "nondeterministic peer"}
-FEATURES = (*_TROUBLES.values(), "retry", "draw as key", "permit", "child", "on_divergence", *_SHAPES.values(), *_EVENTS.values())
+FEATURES = (*_TROUBLES.values(), *_GRADES, "retry", "draw as key", "permit", "child", "on_divergence", *_SHAPES.values(), *_EVENTS.values())
 _FAILURES = ("raise", "worker", "agent", "leader", "fail")
 FAULTS = (*_FAILURES, "cancel", "terminate", "pause", "evict", "rewind", "fork", "resize", "upgrade", "delete")
 # A resize needs a checkpoint inside `dispatch`, which takes none once a reply has a payload.
@@ -46,6 +47,7 @@ def _features(plan: Plan, event: Event, action: Action | None) -> Iterator[str |
             yield "on_divergence"
     if action and event.event == "trouble":
         yield _TROUBLES.get(action.trouble or "")
+        yield from compress(_GRADES, (action.error in REFUSALS, action.is_suspect, action.error == "504"))
         if action.retries and action.trouble in ("refuse", "reset", "hang"):
             yield "retry"
     if action and event.event == "effect":

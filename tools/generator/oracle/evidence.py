@@ -4,7 +4,8 @@
 |---|---|---|
 | `effect`, `undo` | a step or its compensation acts. Only the events of a child have a session | the receipt |
 | `trouble`, `undo error` | a call or a compensation is about to go wrong | |
-| `return`, `last error` | a call or a lookup returns in time, or the last attempt raises an exception after its effect | the receipt |
+| `return` | a call or a lookup returns in time | the receipt |
+| `raised` | a call is about to raise its `error` | the receipt that it has or would have had |
 | `sent`, `arrived` | a late call begins, and has had its effect | |
 | `seen` | a role gets a step's result | the receipt |
 | one of `FAILURES` | a role gets a step's exception | the receipt without a key |
@@ -66,6 +67,8 @@ class Report(NamedTuple):
     name: str
     arguments: str = ""
     fate: str = ""
+    steps: int = 1
+    """The number of steps for which it stands."""
 
     @property
     def shown(self) -> tuple[str, ...]:
@@ -80,10 +83,9 @@ class Evidence:
 
     Attributes:
         events: Its part of the ledger, with that of its children.
-        orphans: Its `orphaned_steps` in the end.
+        orphans: Its `orphaned_steps` in the end, without the `unclear` ones.
         rewound: The steps that rewinds have listed as not compensated, and the callbacks that it has withdrawn.
         to_undo: The other steps of their plans.
-        failed: The attempts that its log names as failed, with their numbers.
         has_warned_of_callback: Its log shows that the agent knew of a delivery when it withdrew the callback.
         of_children: Its children that have `orphaned_steps` of their own.
         rollbacks: The origin of each that its status shows.
@@ -102,9 +104,9 @@ class Evidence:
     status: str = "completed"
     result: Any = None
     orphans: list[Report] = field(default_factory=list)
+    unclear: list[Report] = field(default_factory=list)
     rewound: list[Report] = field(default_factory=list)
     to_undo: list[Report] = field(default_factory=list)
-    failed: list[tuple[Report, int]] = field(default_factory=list)
     has_warned_of_callback: bool = False
     of_children: list[Report] = field(default_factory=list)
     rollbacks: list[str] = field(default_factory=list)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections import Counter
 from pathlib import Path
 from typing import Any
@@ -20,11 +19,10 @@ from .evidence import Evidence, Report
 _POLL_INTERVAL = 0.2
 _LASTING = ("uncompensated", "retried", "kept", "emitted")
 _STORED_ROLLBACKS = 16
-_FAILED_ATTEMPT = re.compile(r"step `([^`]*)` failed in attempt (\d+):")
 
 
 def _report(step: AffectedStep) -> Report:
-    return Report(step.role, step.name, step.arguments, step.fate)
+    return Report(step.role, step.name, step.arguments, step.fate, step.count or 1)
 
 
 class Ledger:
@@ -90,7 +88,9 @@ class Session:
         """Records a status."""
         evidence = self.evidence
         evidence.status, evidence.result = str(info.status), info.result
-        evidence.orphans, evidence.label = list(map(_report, info.orphaned_steps)), info.labels.get("subject")
+        evidence.orphans = [_report(step) for step in info.orphaned_steps if step.fate != "unclear"]
+        evidence.unclear = [_report(step) for step in info.orphaned_steps if step.fate == "unclear"]
+        evidence.label = info.labels.get("subject")
         evidence.rollbacks = [rollback.origin for rollback in info.rollbacks]
         rewinds = [rollback for rollback in info.rollbacks if rollback.origin == "rewind"]
         # The agent drops a rewind if the session has passed an unconfirmed effect since its plan.
@@ -127,17 +127,15 @@ class Session:
             await asyncio.sleep(_POLL_INTERVAL)
 
     async def record_log(self) -> None:
-        """Records the failed attempts and the lost callbacks that the session's log names."""
+        """Records the lost callbacks that the session's log names."""
         log = await self.handle.logs()
         self.evidence.has_warned_of_callback = any("callback that had been delivered" in line.text for line in log)
-        lines = ((line.role, _FAILED_ATTEMPT.match(line.text)) for line in log)
-        self.evidence.failed = [(Report(role, found[1]), int(found[2])) for role, found in lines if found]
 
     async def record_children(self) -> None:
         """A child that was stopped with its parent lists its own steps."""
         done: set[str] = {""}
         while children := {event.session for event in self.evidence.events} - done:
             for child in children:
-                self.evidence.of_children += [Report("", child) for _ in (await self.wait(child)).orphaned_steps]
+                self.evidence.of_children += [Report("", child) for step in (await self.wait(child)).orphaned_steps for _ in range(step.count or 1)]
             done |= children
             self.read()

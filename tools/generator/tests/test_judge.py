@@ -87,13 +87,28 @@ def test_an_effect_in_doubt_is_undone_or_reported_at_every_end(trouble, failure)
     assert rules([call(recovery="lookup")], [], [failure]) == [failure]
 
 
-def test_an_exception_leaves_a_doubt_unless_the_cluster_names_it_as_the_last():
-    steps = [call(trouble="reset", troubles=9, retries=2)]
-    assert rules(steps, [("effect", A)]) == ["doubt"]
-    assert rules(steps, [("effect", A), ("last error", A)]) == ["doubt"]
-    assert rules(steps, [("effect", A), ("last error", A)], failed=[(REPORT, 2)]) == ["doubt"]
-    assert rules(steps, [("effect", A), ("last error", A)], failed=[(REPORT, 3)]) == []
-    assert rules(steps, [("effect", A), ("last error", A), ("effect", A)], failed=[(REPORT, 3)]) == ["doubt"]
+def test_an_unclear_error_needs_an_entry_that_counts_it():
+    steps, unclear = [call(trouble="reset", error="500", troubles=9, repeats=1)], REPORT._replace(fate="unclear")
+    ledger = [("effect", A), ("raised", A), ("effect", A_AGAIN), ("raised", A_AGAIN)]
+    assert rules(steps, ledger[:2]) == ["doubt"]
+    assert rules(steps, ledger[:2], unclear=[unclear]) == []
+    assert rules(steps, ledger, unclear=[unclear]) == ["doubt"]
+    assert rules(steps, ledger, unclear=[unclear._replace(steps=2)]) == []
+    assert rules(steps, ledger, unclear=[unclear._replace(steps=3)]) == ["needless report"]
+
+
+def test_a_refused_or_successful_step_is_not_unclear():
+    unclear = [REPORT._replace(fate="unclear")]
+    refused = [call(trouble="refuse", error="402", troubles=1)]
+    assert rules(refused, [("raised", A)], ["error"]) == []
+    assert rules(refused, [("raised", A)], ["error"], unclear=unclear) == ["needless report"]
+    retried = [call(trouble="refuse", error="503", troubles=1, retries=2)]
+    assert rules(retried, [("raised", A), A, ("seen", A)], [A], unclear=unclear) == ["needless report"]
+
+
+def test_a_suspicion_undoes_nothing():
+    steps = [call(reversible=True, trouble="reset", error="500", troubles=1)]
+    assert rules(steps, [("effect", A), ("raised", A), A, ("undo", A)], ["error"], "replay") == ["suspicion"]
 
 
 def test_a_role_that_repeats_a_step_after_a_lost_reply_has_one_effect():
@@ -131,8 +146,8 @@ def test_a_stop_may_list_only_an_error_that_was_passing_through_a_cleanup():
 
 def test_a_lost_reply_is_no_plain_failure():
     steps, lost = [call(reversible=True, trouble="lost", troubles=1)], ("effect", A)
-    assert rules(steps, [lost], ["error"], "replay", failed=[(REPORT, 1)]) == ["doubt"]
-    assert rules(steps, [lost], None, "replay", failed=[(REPORT, 1)]) == ["doubt"]
+    assert rules(steps, [lost], ["error"], "replay", unclear=[REPORT]) == ["doubt", "needless report"]
+    assert rules(steps, [lost], None, "replay", unclear=[REPORT]) == ["doubt", "needless report"]
     assert rules(steps, [lost, A, ("undo", A)], None, "replay") == []
 
 

@@ -6,6 +6,7 @@ The rules require:
 * `surplus`, `uncompensated`: any other live effect is reported. A failed or cancelled session may keep the irreversible
   effects of its last run.
 * `doubt`: that includes the effect of a call that never returned.
+* `suspicion`: a step that has only raised errors, and lost no reply, is not repeated, looked up or undone.
 * `cleanup`: and that of a `try` block whose cleanup a cancellation skipped. Entering `finally` is not enough: its step
   must run.
 * `repeat`, `twice`, `key`: no equal effect twice unless a rewind names it, also in a pool, and one request for each
@@ -25,9 +26,9 @@ The rules require:
 * `needless pause`, `needless report`: neither occurs for a step that succeeds after retries, or if idempotent steps are
   all reversible, repeated in order, or chosen before a checkpoint. Those plans have a claim timeout of an hour.
 
-A report is an entry of `orphaned_steps`, and accounts for one effect. If a step's last attempt acts and then raises an
-exception that is no lost reply, the session's log must name that attempt as failed. The cluster cannot tell it from one
-that raised without acting, so `orphaned_steps` has neither. needs.py gives the reason for each case in which a report
+A report is an entry of `orphaned_steps`, and accounts for one effect. An `unclear` entry accounts for as many as it
+counts, and counts no step that was refused or has succeeded. One effect needs no report: that of a call which acts and
+then raises a refusal, because nothing can notice it. needs.py gives the reason for each case in which a report
 is never needless. Refused rewinds, forks and upgrades are counted, but their reasons are not judged.
 """
 
@@ -37,8 +38,8 @@ from ...history import Violation
 from ..evidence import Evidence
 from ..plans import Plan
 from .case import Case
-from .effects import check_keys, check_remains, check_repeats, check_undos
-from .needs import check_pauses, check_reports
+from .effects import check_keys, check_remains, check_repeats, check_suspicions, check_undos
+from .needs import check_pauses, check_reports, check_unclear
 from .results import check_run
 from .runs import ClaimedRun
 from .supplies import as_returned, check_supply
@@ -58,10 +59,10 @@ def check(plan: Plan, evidence: Evidence) -> list[Violation]:
 def _check(case: Case, evidence: Evidence) -> list[Violation]:
     plan = case.plan
     check_supply(case, evidence)
-    for rule in (check_keys, check_undos, check_repeats, check_pauses, check_deadlines):
+    for rule in (check_keys, check_undos, check_repeats, check_suspicions, check_pauses, check_deadlines):
         rule(case)
     if evidence.status in _endings(plan, evidence):
-        for rule in (check_run, check_remains, check_reports, check_callbacks):
+        for rule in (check_run, check_remains, check_reports, check_unclear, check_callbacks):
             rule(case)
     else:
         case.require(False, "status", f"the session is {evidence.status}")

@@ -16,6 +16,7 @@ class Case:
     Attributes:
         own: The session's effects, and `effects` also those of its original.
         live: Its effects that neither a compensation nor the operator has undone, without reads.
+        unanswered: Its live effects whose calls have raised their `error`, and whose roles have never got a result.
         run: What `main` did, if it got to its end.
     """
 
@@ -27,6 +28,8 @@ class Case:
         self.effects = self.original.receipts("effect") | self.own
         gone = self.undos | evidence.receipts("repair")
         self.live = [it for it in self.own if it not in gone and self.actions[it.id].kind != "read"]
+        raised, seen = evidence.receipts("raised"), evidence.receipts("seen")
+        self.unanswered = {it for it in self.live if it in raised and it not in seen}
         self.is_rewound = "rewind" in evidence.operations
         self.violations: list[Violation] = []
 

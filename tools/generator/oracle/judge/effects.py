@@ -10,7 +10,7 @@ from itertools import product
 
 from ...accounting import unaccounted
 from ..evidence import Receipt, Report
-from ..plans import FAILURES, Action, walk
+from ..plans import FAILURES, REFUSALS, Action, walk
 from .case import Case
 
 Account = Callable[[Receipt], bool]
@@ -69,11 +69,23 @@ def check_undos(case: Case) -> None:
             case.require(not any(basis < it < ended for it in undos), "undo order", f"{receipt} is undone before {dependent}")
 
 
+def check_suspicions(case: Case) -> None:
+    """Without a lost reply, nothing may settle a step. Any fault can lose one, so this holds for sessions without faults."""
+    evidence = case.evidence
+    processes = {event.process for event in evidence.of("variant", "raised", "effect", "undo")}
+    has_faults = evidence.rollbacks or evidence.operations or evidence.original or evidence.has_lost_agent or evidence.of("crash", "raise", "detour")
+    if has_faults or evidence.may_be_taken_over or len(processes) > 1:
+        return
+    for receipt in evidence.receipts("raised").keys() - evidence.receipts("seen").keys():
+        is_settled = receipt in evidence.receipts("return") or receipt in case.undos
+        case.require(not is_settled, "suspicion", f"{receipt} is repeated, looked up or undone after a plain error")
+
+
 def check_repeats(case: Case) -> None:
-    """Only a rewind may repeat an equal step, once for each time that it names the step."""
+    """Only a rewind may repeat an equal step, once for each time that it names the step. After an error, an equal call is a new one."""
     sequences = [variant for round in case.plan.rounds for variant in round.variants]
     sequences += [action.detour for action in case.plan.actions()]
-    for request, count in Counter(it.request for it in case.live).items():
+    for request, count in Counter(it.request for it in case.live if it not in case.unanswered).items():
         action = case.actions[request.id]
         if count > 1 and action.kind != "child":
             effect = next(it for it in case.live if it.request == request)
@@ -90,7 +102,8 @@ def check_remains(case: Case) -> None:
     evidence, returned = case.evidence, case.evidence.receipts("return")
     reports = evidence.orphans + evidence.of_children
     named: list[Account] = [partial(case.names, report) for report in reports if report.fate not in _UNDONE]
-    named += [partial(_is_failure, case, *failure) for failure in evidence.failed]
+    named += [partial(_is_unclear, case, report) for report in evidence.unclear for _ in range(report.steps)]
+    named += [it.__eq__ for it in case.unanswered if case.actions[it.id].error in REFUSALS]
     if case.run:
         remains = unaccounted([it for it in case.live if it not in case.run.receipts or _is_due(case, it)], named)
     else:
@@ -103,10 +116,9 @@ def check_remains(case: Case) -> None:
         case.require(False, next(rule for rule, applies in rules.items() if applies), detail)
 
 
-def _is_failure(case: Case, report: Report, attempt: int, effect: Receipt) -> bool:
-    """Whether the cluster has named the final failure of a step that raised an exception after this effect."""
-    has_raised = any(case.own[effect][-1] < error for error in case.evidence.receipts("last error").get(effect, ()))
-    return has_raised and attempt > case.actions[effect.id].retries and case.names(report, effect)
+def _is_unclear(case: Case, report: Report, effect: Receipt) -> bool:
+    """A counted entry shows the arguments of only one of its steps."""
+    return case.actions[effect.id].is_suspect and effect in case.unanswered and case.names(report._replace(arguments=""), effect)
 
 
 def _is_due(case: Case, effect: Receipt) -> bool:

@@ -56,6 +56,16 @@ def check_reports(case: Case) -> None:
         case.require(has_cause, "needless report", f"{report} is reported")
 
 
+def check_unclear(case: Case) -> None:
+    """An entry counts only steps that have raised an unclear error, and have not succeeded afterwards."""
+    raised, seen = case.original.receipts("raised") | case.evidence.receipts("raised"), case.evidence.receipts("seen")
+    for report in case.evidence.unclear:
+        own = [(it, events) for it, events in raised.items() if case.actions[it.id].is_suspect and case.actions[it.id].name == report.name]
+        # The calls that share a draw have one receipt, and keys of their own.
+        most = sum(len(events) if case.actions[it.id].drawn else it not in seen for it, events in own)
+        case.require(report.steps <= most, "needless report", f"{report} is reported")
+
+
 def _has_raised_into_stop(case: Case, report: Report) -> bool:
     """An error that was passing through a cleanup when the stop arrived ends its role during the stop, which lists it."""
     last = [it.event for it in case.evidence.of("variant", "raise", "finally") if it.role == report.role][-2:]

@@ -16,14 +16,18 @@ Trouble = Literal["refuse", "decline", "reset", "lost", "hang", "late", "unstora
 
 | trouble | the call |
 |---|---|
-| `refuse`, `decline` | raises an exception, or a `TerminalError`, without an effect |
-| `reset` | acts, and raises an exception that does not show this |
-| `lost` | acts, and raises the error of a lost connection |
+| `refuse`, `decline` | raises its `error`, or a `TerminalError`, without an effect |
+| `reset` | acts, and raises its `error`, which does not show this |
+| `lost` | acts unless it `is_lost_early`, and raises the error of a lost connection or status 504 |
 | `hang` | acts, and times out |
 | `late` | times out, and then acts and returns |
 | `unstorable` | acts, and returns a value that cannot be stored |
 | `slow` | acts, and returns half a second later |
 """
+REFUSALS = ("402", "404", "429", "own", "skip")
+"""The errors that say that a call has had no effect: HTTP statuses, a class of the app, and `NotExecuted`."""
+SUSPICIONS = ("409", "500", "502", "503", "bug", "unique", "")
+"""The errors that leave this unclear: HTTP statuses, a built-in error, a unique violation, and a failure to connect."""
 FAILURES = ("error", "timeout", "unstorable", "unknown")
 """The values of a step that has raised an exception in its role."""
 
@@ -77,6 +81,8 @@ class Action:
     durations: list[int] = field(default_factory=list)
     branches: list[list[Action]] = field(default_factory=list)
     trouble: Trouble | None = None
+    error: str = ""
+    is_lost_early: bool = False
     troubles: int = 0
     retries: int = 0
     repeats: int = 0
@@ -91,6 +97,11 @@ class Action:
     def may_time_out(self) -> bool:
         """On a busy machine, any call of such a step may."""
         return self.trouble in ("hang", "late")
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether its errors leave unclear what it has done."""
+        return self.trouble in ("refuse", "reset") and self.error in SUSPICIONS and self.kind != "read"
 
     @property
     def calls(self) -> int:
