@@ -6,7 +6,11 @@ from `OPTIONS` and the endings of its first runs. Each run records its effect fi
 and creates the file `caught`.
 
 * `raise`, `refuse`: raises the error of a refused connection; a terminal one.
+* a number: raises an error with that HTTP status.
+* `bug`, `sold`: raises a built-in error; one that the step `vend` declares as a refusal.
+* `skip`, `later`: raises `NotExecuted`; asks for a retry.
 * `reset`: raises an error whose cause is a lost connection.
+* `die`: crashes.
 * `hang`: waits for the file `finish`, or until it is cancelled.
 * `late`: ignores its timeout, and succeeds once `caught` exists.
 * `slow`: likewise, but later, and it records `arrive` then.
@@ -18,7 +22,10 @@ import asyncio
 import contextlib
 import itertools
 import threading
+from collections.abc import Callable
+from email.message import Message
 from typing import Any
+from urllib.error import HTTPError
 
 from job import Job
 
@@ -26,6 +33,14 @@ import rekindle
 
 SOON = rekindle.Retry(attempts=2, initial=0.01)
 NEVER = rekindle.Retry(initial=3600, max=3600)
+ERRORS: dict[str | None, Callable[[], Exception]] = {
+    "raise": ConnectionRefusedError,
+    "refuse": lambda: rekindle.TerminalError("refused"),
+    "bug": ValueError,
+    "sold": IndexError,
+    "skip": rekindle.NotExecuted,
+    "later": lambda: rekindle.RetryAfter(0.01),
+}
 
 
 def run_number(job: Job, name: str) -> int:
@@ -36,12 +51,14 @@ def run_number(job: Job, name: str) -> int:
 async def act(job: Job, word: str) -> object:
     name, _, endings = word.partition(":")
     ending = dict(enumerate(endings.split(","))).get(run_number(job, name))
-    if ending == "raise":
-        raise ConnectionRefusedError
     if ending == "reset":
         raise RuntimeError("no reply") from ConnectionResetError()
-    if ending == "refuse":
-        raise rekindle.TerminalError("refused")
+    if ending in ERRORS:
+        raise ERRORS[ending]()
+    if ending and ending.isdigit():
+        raise HTTPError("/charges", int(ending), "failed", Message(), None)
+    if ending == "die":
+        job.crash_point("step")
     if ending == "hang":
         await job.wait_for("finish")
     if ending in ("late", "slow"):
@@ -81,6 +98,7 @@ OPTIONS: dict[str, dict[str, Any]] = {
     "linger": {"idempotent": True, "compensate": revoke, "retry": NEVER},
     "notify": {"retry": NEVER},
     "plain": {},
+    "vend": {"refusals": IndexError},
 }
 
 

@@ -2,7 +2,7 @@
 
 import { setTimeout } from "node:timers/promises";
 
-import { type Attempt, CancelledError, type Context, NotExecuted, TerminalError, idempotencyKey, step, stepCancelled } from "rekindle";
+import { type Attempt, CancelledError, type Context, NotExecuted, RetryAfter, TerminalError, idempotencyKey, step, stepCancelled } from "rekindle";
 
 import { Job } from "./job.js";
 
@@ -11,6 +11,8 @@ type Value = [first: string[], second: string[], failingUndos: number, usesClosu
 
 const SOON = { attempts: 2, initial: 10 };
 const NEVER = { initial: 3_600_000, max: 3_600_000 };
+
+class SoldOut extends Error {}
 
 function runNumber(job: Job, name: string, key = idempotencyKey()): number {
   job.record(`${name} ${String(key)}`);
@@ -26,6 +28,12 @@ async function act(input: unknown, word: string): Promise<Receipt> {
   if (ending === "raise") throw Object.assign(new Error("refused"), { code: "ECONNREFUSED" });
   if (ending === "reset") throw new Error("no reply", { cause: { code: "ECONNRESET" } });
   if (ending === "refuse") throw new TerminalError("refused");
+  if (ending === "die") job.crashPoint("step");
+  if (ending === "bug") throw new TypeError("bug");
+  if (ending === "sold") throw new SoldOut();
+  if (ending === "skip") throw new NotExecuted();
+  if (ending === "later") throw new RetryAfter(10);
+  if (Number(ending) > 0) throw Object.assign(new Error("failed"), { status: Number(ending) });
   while (ending === "hang" && !job.exists("finish")) {
     if (stepCancelled()) throw new Error("stopped");
     await setTimeout(10);
@@ -62,6 +70,7 @@ const STEPS = {
   linger: step("linger", act, { idempotent: true, compensate: revoke, retry: NEVER }),
   notify: step("notify", act, { retry: NEVER }),
   plain: step("plain", act),
+  vend: step("vend", act, { refusals: SoldOut }),
 };
 
 /** The steps that have a compensation, as closures. */

@@ -5,13 +5,13 @@ from suites import EDITION, LANGUAGES, Scripts, completes, orphans, reaches
 
 from tools.cluster import until
 
-# Each script has the calls that the outside world sees, and the steps that the session lists.
+# Each script has the calls that the outside world sees, and the steps that the session lists. `?2` marks two unclear ones.
 ENDS = {
     "post:hang": ("post", "post"),
     "post:hang save debit": ("post debit", "post"),
     "hold:hang": ("hold", "hold"),
     "debit:object": ("debit", "debit"),
-    "lock:raise fail": ("lock", ""),
+    "lock:raise fail": ("lock", "lock?1"),
     "insist:raise": ("insist insist", ""),
     "insist:hang": ("insist insist", ""),
     "insist:hang,refuse fail": ("insist insist", ""),
@@ -49,6 +49,40 @@ ROLLBACKS = {
     "debit hold:late": ("debit hold undo-hold", ""),
     "debit:reset debit:reset crash | debit:reset debit:reset": ("debit debit", ""),
 }
+# The calls, in which a letter stands for each idempotency key, the steps that the session lists, and its status.
+GRADES = {
+    # Refused
+    "lock:402 fail": ("lock=a", "", "failed"),
+    "lock:429 lock:429": ("lock=a lock=b", "", "completed"),
+    "lock:refuse fail": ("lock=a", "", "failed"),
+    "lock:skip fail": ("lock=a", "", "failed"),
+    "order:404 fail": ("order=a", "", "failed"),
+    "vend:sold vend:sold": ("vend=a vend=b", "", "completed"),
+    "plain:later": ("plain=a plain=a", "", "completed"),
+    # Unclear
+    "lock:409 fail": ("lock=a", "lock?1", "failed"),
+    "lock:500 fail": ("lock=a", "lock?1", "failed"),
+    "order:502 fail": ("order=a", "order?1", "failed"),
+    "plain:bug": ("plain=a", "plain?1", "completed"),
+    "plain:sold": ("plain=a", "plain?1", "completed"),
+    "vend:bug": ("vend=a", "vend?1", "completed"),
+    "insist:503": ("insist=a insist=a", "", "completed"),
+    "insist:503,503 fail": ("insist=a insist=a", "insist?1", "failed"),
+    "insist:500,402 fail": ("insist=a insist=a", "insist?1", "failed"),
+    "lock:500 lock:500 fail": ("lock=a lock=b undo-lock=c", "lock?1", "failed"),
+    "plain:500,500 save plain:500,500 save debit": ("plain=a plain=b debit=c", "plain?2", "completed"),
+    "debit:raise debit:raise": ("debit=a debit=a", "", "completed"),
+    "plain:raise plain:raise": ("plain=a plain=b", "plain?1", "completed"),
+    "lock:500 crash debit": ("lock=a debit=b", "lock?1", "completed"),
+    # Lost
+    "lock:504": ("lock=a", "lock", "completed"),
+    "lock:504 fail": ("lock=a lock=a undo-lock=b", "", "failed"),
+    "order:504 fail": ("order=a find=a undo-order=b", "", "failed"),
+    "plain:504 plain:504": ("plain=a plain=a", "", "completed"),
+    "order:504 order:504": ("order=a find=a", "", "completed"),
+    "insist:504,402 fail": ("insist=a insist=a insist=a undo-insist=b", "", "failed"),
+    "lock:reset,402 lock:reset,402 lock:reset,402": ("lock=a lock=a lock=a", "", "completed"),
+}
 
 
 @pytest.fixture
@@ -62,11 +96,15 @@ def play(cluster, language, tmp_path_factory):
     return start
 
 
+def listed(info):
+    return " ".join(f"{step.name}?{step.count}" if step.fate == "unclear" else step.name for step in info.orphaned_steps)
+
+
 def verdict(scripts, handle):
     info = until(lambda: (info := handle.status()).status not in ("queued", "running", "waiting") and info)
     assert info.status != "paused", info.reason
     assert len(set(scripts.effects())) == len(set(scripts.names())), "a repeated call has another idempotency key"
-    return " ".join(scripts.names()), " ".join(step.name for step in info.orphaned_steps)
+    return " ".join(scripts.names()), listed(info)
 
 
 def test_a_step_in_doubt_is_undone_or_listed(play):
@@ -75,8 +113,27 @@ def test_a_step_in_doubt_is_undone_or_listed(play):
     assert not any(handle.status().rollbacks for script, (_, handle) in sessions.items() if "crash" not in script)
 
 
+def test_every_sdk_gives_a_failure_the_same_grade_key_and_outcome(play):
+    def outcome(scripts, handle):
+        info = until(lambda: (info := handle.status()).status not in ("queued", "running", "waiting") and info)
+        letters = dict(zip(dict.fromkeys(scripts.keys()), "abcdef"))
+        return " ".join(f"{name}={letters[key]}" for name, key in zip(scripts.names(), scripts.keys())), listed(info), info.status
+
+    sessions = {script: play(script) for script in GRADES}
+    assert {script: outcome(*session) for script, session in sessions.items()} == GRADES
+
+
+def test_after_a_crash_an_equal_call_of_an_undeclared_step_pauses(play):
+    scripts, handle = play("plain:die plain:die", crash="kill")
+    assert "`plain`" in reaches(handle, "paused").reason
+    assert scripts.names() == ["plain"]
+    handle.resume()
+    completes(handle)
+    assert (scripts.names(), len(set(scripts.keys()))) == (["plain", "plain"], 1)
+
+
 def test_only_an_equal_call_after_a_doubt_keeps_the_key(play):
-    expected = {"debit:reset debit": 2, "debit:raise debit:raise": 2, "debit:reset debit:reset debit:reset": 2}
+    expected = {"debit:reset debit": 2, "debit:bug debit:bug": 2, "debit:reset debit:reset debit:reset": 2}
     sessions = {script: play(script) for script in expected}
     for _, handle in sessions.values():
         until(lambda handle=handle: handle.status().finished)
@@ -95,13 +152,16 @@ def test_a_retry_keeps_its_key_among_the_leftovers_of_earlier_retries(play):
 @pytest.mark.parametrize(
     ("step", "stop", "expected"),
     [
-        ("linger", "cancel", ("linger linger undo-linger", "")),
-        ("linger", "terminate", ("linger", "linger")),
-        ("notify", "cancel", ("notify", "notify")),
+        ("linger:reset", "cancel", ("linger linger undo-linger", "")),
+        ("linger:reset", "terminate", ("linger", "linger")),
+        ("notify:reset", "cancel", ("notify", "notify")),
+        ("linger:500", "cancel", ("linger", "linger?1")),
+        ("linger:429", "cancel", ("linger", "")),
+        ("notify:500", "terminate", ("notify", "notify?1")),
     ],
 )
-def test_a_stop_leaves_a_step_that_waits_for_its_retry_in_doubt(play, step, stop, expected):
-    scripts, handle = play(f"{step}:raise")
+def test_a_stop_accounts_for_a_step_that_waits_for_its_retry(play, step, stop, expected):
+    scripts, handle = play(step)
     until(lambda: any(step.errors for step in handle.status().steps))
     getattr(handle, stop)()
     assert verdict(scripts, handle) == expected
@@ -125,10 +185,10 @@ def test_a_typescript_closure_in_doubt_ends_like_a_top_level_step(closures):
     names = {"lock", "hold", "order", "insist", "fail"}
     expected = {script: end for script, end in ENDS.items() if {word.partition(":")[0] for word in script.split()} <= names}
     sessions = {script: closures(script) for script in expected}
-    scripts, waiting = sessions["linger:raise"] = closures("linger:raise")
+    scripts, waiting = sessions["linger:reset"] = closures("linger:reset")
     until(lambda: any(step.errors for step in waiting.status().steps))
     waiting.cancel()
-    expected["linger:raise"] = ("linger linger undo-linger", "")
+    expected["linger:reset"] = ("linger linger undo-linger", "")
     assert {script: verdict(*session) for script, session in sessions.items()} == expected
 
 

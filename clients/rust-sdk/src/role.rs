@@ -161,8 +161,8 @@ impl RoleSettings {
         self.set("open_files", count)
     }
 
-    /// Gives the role the environment variable `name`, with the value of its agent's `variable`. The agent masks that value in
-    /// everything that the role logs, sends or saves.
+    /// Gives the role the environment variable `name`, with the value of its agent's `variable`. The agent keeps that value
+    /// out of logs and storage.
     pub fn secret_from_env(self, name: &str, variable: &str) -> Self {
         self.secret(name, "env", variable)
     }

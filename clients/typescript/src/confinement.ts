@@ -16,8 +16,8 @@ export interface ConfinementOptions {
   /** The files that a process may have open. */
   openFiles?: number;
   /**
-   * Environment variables whose values the agent reads on its host, and masks in everything that the role logs, sends or
-   * saves. A list names variables of the agent.
+   * Environment variables whose values the agent reads on its host, and keeps out of logs and storage.
+   * A list names variables of the agent.
    */
   secrets?: readonly string[] | Readonly<Record<string, SecretSource>>;
 }

@@ -24,6 +24,8 @@ export class Agent {
   readonly #host: Host;
   #frames: Frame[] = [];
   #order = 0;
+  /** The compensations that the instance has named and not begun, oldest first. */
+  readonly #compensable: number[] = [];
 
   constructor(app: App) {
     this.#host = new Host(app, (_id, header, payload = NO_VALUE) => this.#frames.push({ ...header, payload }));
@@ -35,7 +37,13 @@ export class Agent {
     await setImmediate();
     // Requests are held back until the end of the iteration in which the role made them.
     await setImmediate();
-    return this.#frames.splice(0).filter(({ type }) => type !== "idle" || this.showsIdle);
+    const written = this.#frames.splice(0).filter(({ type }) => type !== "idle" || this.showsIdle);
+    const named = written.flatMap((frame) => (frame.type === "compensable" ? frame.orders : []));
+    const hasCompensated = this.#compensable.length > 0 && frames.some(({ type }) => type === "result") && !types(written).includes("step");
+    this.#compensable.push(...[...named].sort((one, other) => one - other));
+    const order = named.length > 0 || hasCompensated ? this.#compensable.pop() : undefined;
+    const shown = written.filter(({ type }) => type !== "compensable");
+    return order === undefined ? shown : [...shown, ...(await this.send({ type: "compensate", order }))];
   }
 
   start({ ledger, ...fields }: StartFields = {}): Promise<Frame[]> {

@@ -43,7 +43,7 @@ test("a step does not start if the lease has ended since it was granted", async 
   const app = appOf((ctx) => ctx.step("charge", () => calls.push("charge"), { unknown }));
   const host = new Host(app, () => undefined, { isFenced: () => calls.length > 0, track: (ending) => ended.resolve(ending) });
   host.receive(1n, { type: "start", session: "s", generation: 1, role: "a", incarnation: 1, seed: "", now: 0, ledger: LEDGER }, NO_VALUE);
-  host.receive(1n, { type: "run", request: 1, unknown: true }, NO_VALUE);
+  host.receive(1n, { type: "run", request: 1, unknown: true, lookup: true }, NO_VALUE);
   await ended.promise;
   assert.deepEqual(calls, ["lookup"]);
 });

@@ -36,12 +36,12 @@ test("a lookup that fails is asked again, also after a replay, until it reports 
   );
   const [first, second] = [new Agent(app), new Agent(app)];
   await first.start();
-  const failed = await first.send({ type: "run", request: 1, unknown: true });
-  assert.equal(only(failed, "complete").outcome, "unknown");
+  const failed = await first.send({ type: "run", request: 1, unknown: true, lookup: true });
+  assert.equal(only(failed, "complete").failure?.lookup, "failed");
   await second.start();
   await confirm(second, failed);
-  await second.step(2);
-  assert.deepEqual(types(await second.step(3)), ["done"]);
+  await confirm(second, await second.send({ type: "run", request: 2, lookup: true }));
+  assert.deepEqual(types(await confirm(second, await second.send({ type: "run", request: 3, lookup: true }))), ["done"]);
   assert.deepEqual(calls, ["lookup", "lookup", "lookup", "charge"]);
 });
 

@@ -68,7 +68,7 @@ test("a read-only step cannot have a compensation", async () => {
   assert.match(only(await agent.start(LEDGER), "failed").error, /nothing to compensate/);
 });
 
-test("a step that is settled gets its arguments, and only a terminal error means that it had no effect", async () => {
+test("a step that is settled gets its arguments, and reports how it has failed", async () => {
   const value = { bytes: Buffer.from([0, 10, 255]), text: "ä\n€" };
   let thrown: Error | undefined;
   const app = appOf(() => reserve(value));
@@ -86,9 +86,9 @@ test("a step that is settled gets its arguments, and only a terminal error means
     const agent = new Agent(app);
     const settle = { key: "k", name: "reserve", attempt: 3, intent };
     assert.equal(only(await agent.start({ undo: "only", ledger: { settle } }), "step").key, "k/3");
-    outcomes.push(only(await agent.send({ type: "run", request: 1, unknown: true }), "complete").outcome);
+    outcomes.push(only(await agent.send({ type: "run", request: 1, unknown: true }), "complete").failure?.cause ?? "ok");
   }
-  assert.deepEqual(outcomes, ["ok", "unknown", "error"]);
+  assert.deepEqual(outcomes, ["ok", "raised", "terminal"]);
 });
 
 test("a throttled checkpoint precedes an effect, or a warning says why not", async () => {

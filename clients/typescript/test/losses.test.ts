@@ -8,7 +8,7 @@ import { setTimeout } from "node:timers/promises";
 import { inspect } from "node:util";
 
 import { App, type Attempt, type Context, NotExecuted, TerminalError, idempotencyKey, step } from "../src/index.js";
-import { causeOf } from "../src/worker/steps/misses.js";
+import { causeOf, factsOf } from "../src/worker/steps/misses.js";
 import type { Matching } from "../src/worker/transport/frames.js";
 import { Agent, type Frame, appOf, only } from "./agent.js";
 import { test } from "./limit.js";
@@ -41,7 +41,7 @@ test("a timeout or a lost connection may have acted, and a refusal has not", asy
   assert.equal(causeOf(new TerminalError("declined")), "terminal");
 });
 
-test("a lost connection of a driver or of axios, and status 504, may have acted", () => {
+test("a lost connection of a driver or of axios may have acted, and a status is reported", () => {
   class SocketClosedUnexpectedlyError extends Error {}
   class MongoNetworkError extends Error {}
   class MongoServerSelectionError extends Error {}
@@ -49,7 +49,6 @@ test("a lost connection of a driver or of axios, and status 504, may have acted"
   const terminated = error({}, "Connection terminated unexpectedly");
   const lost = [
     ...["08006", "40003", "57P01", "PROTOCOL_CONNECTION_LOST", "P1017"].map((code) => error({ code })),
-    ...[{ status: 504 }, { statusCode: 504 }, { response: { status: 504 } }, { $metadata: { httpStatusCode: 504 } }].map((it) => error(it)),
     ...[{ code: "ERR_CANCELED" }, { code: "ERR_BAD_RESPONSE" }, { code: "ERR_BAD_RESPONSE", response: { status: 200 } }].map((it) => error({ isAxiosError: true, ...it })),
     terminated,
     error({ original: terminated }),
@@ -57,6 +56,9 @@ test("a lost connection of a driver or of axios, and status 504, may have acted"
     new MongoNetworkError(),
   ];
   for (const thrown of lost) assert.equal(causeOf(thrown), "unsure", inspect(thrown));
+  for (const fields of [{ status: 504 }, { statusCode: 504 }, { response: { status: 504 } }, { $metadata: { httpStatusCode: 504 } }]) {
+    assert.deepEqual(factsOf(error(fields), [], false).errors, [{ refusal: false, status: 504 }]);
+  }
   const plain = [
     ...["23505", "08001", "57P03", "ER_DUP_ENTRY", 504].map((code) => error({ code })),
     ...[402, 409, 500, 502, 503].map((status) => error({ isAxiosError: true, code: "ERR_BAD_RESPONSE", response: { status } })),

@@ -14,6 +14,10 @@ type Receipt = (Job, String, BTreeMap<(u8, u8), u8>);
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+#[derive(Debug, thiserror::Error)]
+#[error("sold out")]
+struct SoldOut;
+
 pub(crate) fn declare(app: App) -> App {
     let workflow = |name: &str, settings| App::without_protocol(name).role_with(name, play, settings);
     app.add_step(ACT)
@@ -36,6 +40,12 @@ async fn act((job, word): (Job, String)) -> Result<Receipt> {
         Some("raise") => return Err(io::Error::from(io::ErrorKind::ConnectionRefused).into()),
         Some("reset") => return Err(io::Error::other(io::Error::from(io::ErrorKind::ConnectionReset)).into()),
         Some("refuse") => return Err(Error::terminal("refused").into()),
+        Some("die") => job.crash_point("step")?,
+        Some("bug") => return Err("bug".into()),
+        Some("sold") => return Err(SoldOut.into()),
+        Some("skip") => return Err(Error::not_executed().into()),
+        Some("later") => return Err(Error::retry_in(Duration::from_millis(10), "busy").into()),
+        Some(status) if let Ok(status) = status.parse() => return Err(ureq::Error::StatusCode(status).into()),
         Some("hang") => job.clone().wait_for("finish").await?,
         Some("late" | "slow") => tokio::task::block_in_place(|| {
             while !job.directory.join("caught").exists() {
@@ -81,6 +91,7 @@ fn step(ctx: &Context, job: &Job, word: &str) -> Step<Receipt> {
         "insist" => step.idempotent().compensate(revoke).timeout(TIMEOUT).retry(soon),
         "linger" => step.idempotent().compensate(revoke).retry(never),
         "plain" => step,
+        "vend" => step.refusals(|error| error.is::<SoldOut>()),
         _ => step.retry(never),
     }
 }
