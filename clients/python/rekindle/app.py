@@ -333,8 +333,8 @@ class App:
             cpu: The cores that a process may use with its descendants, such as 0.5.
             max_processes: The threads and descendants that a process may have.
             open_files: The files that a process may have open.
-            secrets: Environment variables whose values the agent reads on its host, and masks in everything that the
-                role logs, sends or saves: `["TOKEN"]`, `{"TOKEN": {"env": "CI_TOKEN"}}` or `{"TOKEN": {"file": PATH}}`.
+            secrets: Environment variables whose values the agent reads on its host, and keeps out of logs and
+                storage: `["TOKEN"]`, `{"TOKEN": {"env": "CI_TOKEN"}}` or `{"TOKEN": {"file": PATH}}`.
         """
         if name is not None and not isinstance(name, str):
             raise AppError('`app.role` needs parentheses: write `@app.role("name")`')

@@ -8,6 +8,8 @@ from .run import RoleRun
 
 _MEMO = "edition/3"
 """The agent reads it too. Its value is the number of the role's earlier calls of `ctx.checkpoint`."""
+_SETTINGS_COUNT = "+"
+"""Precedes that number since release 0.10.0."""
 _REFUSED = "refused-bundle"
 """The role has never begun, although this is not its first instance."""
 
@@ -18,10 +20,15 @@ def follow(run: RoleRun) -> None:
         return
     calls = run.progress.checkpoint_calls
     if run.held_edition is None and run.memos.get(_MEMO) is None and _may_change(run):
-        run.memos.put(_MEMO, str(calls), lasting=True)
+        run.memos.put(_MEMO, f"{_SETTINGS_COUNT}{calls}", lasting=True)
     since = run.memos.get(_MEMO)
     if since is not None and calls >= int(since):
         adopt_current(run)
+
+
+def compares_settings(run: RoleRun) -> bool:
+    """Whether the role's requests have the second version of their digest. A role that an earlier release has begun keeps the first."""
+    return (run.memos.get(_MEMO) or "").startswith(_SETTINGS_COUNT)
 
 
 def refuse_new_role(run: RoleRun, app: str, edition: int, is_first_run: bool) -> bool:

@@ -5,10 +5,11 @@ connection or lock by its type. Any other value makes the request opaque. Journa
 
 A function counts by its name, and a lambda by its syntax. An object of the app's classes counts by its attributes,
 except those in `connection_state`. A global, or a direct member of a global or of `ctx.loaded`, counts by its name if
-it is a receiver or is not encodable. A library's client also counts by its `base_url`. `ctx`, `ctx.loaded` and the
+it is a receiver or is not encodable. A library's client also counts by its `base_url` and, since release 0.10.0,
+by the strings and numbers that it has got from its constructor, so a `Channel("sales")` is no other channel. `ctx`, `ctx.loaded` and the
 contents of globals that the function reads or captures do not count.
 
-If two calls differ only in the public, plain attributes of a library's client, the call still takes the earlier result.
+If two calls differ only in the other public, plain attributes of a library's client, the call still takes the earlier result.
 It is listed in `orphaned_steps`.
 """
 
@@ -35,6 +36,8 @@ from ...codecs.plain import lineage
 from ...errors import PayloadError
 from ...source_files import is_own
 from ..released import attributes as released
+from ..replay import upgrade
+from ..values import clients
 from ..values.digests import is_own_class
 from ..values.residents import Residents, closure
 from .call import Call
@@ -133,7 +136,8 @@ class Request:
             return path
         if _is_resource(cls, self._residents.packages):
             self._omitted.append(_settings(value))
-            return str(getattr(value, "base_url", "")) if hasattr(cls, "base_url") else None
+            address = str(getattr(value, "base_url", "")) if hasattr(cls, "base_url") else None
+            return (address, _constructed(value, self._omitted[-1])) if upgrade.compares_settings(self._run) else address
         attributes = _attributes(value)
         if cls.__module__.startswith("rekindle."):
             public = {name: item for name, item in attributes.items() if not name.startswith("_")}
@@ -210,6 +214,13 @@ def _settings(resource: object) -> dict[str, Any]:
             plain = {name: dict(it) if isinstance(it, Mapping) else it for name, it in public.items()}
             return {name: it for name, it in plain.items() if exact.is_json((it,))}
     return {}
+
+
+def _constructed(resource: object, settings: dict[str, Any]) -> list[tuple[str, Any]]:
+    """The settings that identify it. One whose default is unset may be filled in later, as a token is."""
+    cls: type = type(resource)
+    is_unset = clients.parameters(cls)
+    return sorted((name, it) for name, it in settings.items() if type(it) in _LITERALS and not is_unset.get(name.lstrip("_"), True))
 
 
 @lru_cache(maxsize=1024)

@@ -116,10 +116,17 @@ class Snapshot:
             return OMITTED
 
     def keywords(self, live: dict[str, Any]) -> dict[str, Any]:
-        """Returns the keyword arguments."""
-        removed = [name for name in self._keywords if name not in live]
-        renamed = dict(zip((name for name in live if name not in self._named), removed, strict=False))
-        return {name: self._value(it, self._named.get(renamed.get(name, name), OMITTED)) for name, it in live.items()}
+        """Returns the keyword arguments.
+
+        Raises:
+            PayloadError: An edit has replaced some, and their values do not show which is which.
+        """
+        added = [it for name, it in live.items() if name not in self._named]
+        removed = {name: node for name, node in self._keywords.items() if name not in live and node != OMITTED}
+        for name, node in removed.items():
+            if added and self._is_strict and not any(self._is_equal(it, node) for it in added):
+                raise PayloadError(f"its step had the argument `{name}`, whose value no present argument has; restore that name")
+        return {name: self._value(it, self._named.get(name, OMITTED)) for name, it in live.items()}
 
     def _open(self, body: bytes) -> None:
         document, self._buffers = envelope.split(body)

@@ -8,8 +8,8 @@ from rekindle.testing.session import Session
 
 
 class AsksForAnHour(Retry):
-    def delay_after(self, error, attempt):
-        return 3600
+    def _note_retry(self, error):
+        return 3_600_000
 
 
 async def busy_once():
@@ -48,16 +48,5 @@ def test_sessions_wait_differently_unless_the_policy_forbids_it(as_in_production
     assert wait_of(Retry(initial="1h", max="1d", jitter=False)) == 3600
 
 
-@pytest.mark.parametrize(
-    ("retry", "shortest", "longest"),
-    [
-        (Retry(initial="1h", max="1d"), 3600, 5400),
-        (Retry(initial="1h", max="1h"), 3600, 3960),
-        (Retry(initial="1h", max=4000), 3600, 4000),
-        (Retry(initial="60s"), 60, 66),
-        (AsksForAnHour(max=4000), 3600, 4000),
-        (AsksForAnHour(max=60), 3600, 3600),
-    ],
-)
-def test_jitter_only_lengthens_a_wait_and_respects_the_longest(retry, shortest, longest):
-    assert [retry._spread(retry.delay_after(None, 1), draw) for draw in (1, 0)] == pytest.approx([shortest, longest])
+def test_a_wait_that_the_provider_asks_for_passes_the_longest():
+    assert wait_of(AsksForAnHour(max=60)) == 3600

@@ -1,10 +1,12 @@
 """Journals store digests, so editions 1 and 2 and all claims must compute those of release 0.5.0, which wrote the JSON file."""
 
 import json
+import threading
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+import httpx  # noqa: F401 (`Channel` claims to be from it)
 import pytest
 from rekindle import editions
 from rekindle.worker.replay.memos import Memos
@@ -39,3 +41,27 @@ def test_each_edition_claims_the_effects_that_the_release_has_left(name: str) ->
     for edition in (2,) if name == "client" else (2, 3):
         request = Request(call(name, edition))
         assert [request.digest, request.hidden, request.is_opaque] == RELEASED[name]["request"]
+
+
+class Channel:
+    """Stands for a library's class, whose name suggests a connection."""
+
+    __module__ = "httpx"
+
+    def __init__(self, name, token=None):
+        self.name, self.token, self.lock, self.calls = name, token, threading.Lock(), 0
+
+
+@pytest.mark.parametrize(("memo", "tells_apart"), [("0", False), ("+0", True)])
+def test_a_library_object_counts_by_its_constructor_unless_an_earlier_release_began_the_role(memo: str, tells_apart: bool) -> None:
+    def digest(channel):
+        described = call("client", 3)
+        described.run.memos, described.arguments = Memos(Mock(), {"memos": {"edition/3": memo}}), (channel,)
+        request = Request(described)
+        assert not request.is_opaque
+        return request.digest
+
+    used = Channel("sales", token="filled in")
+    used.calls = 3
+    assert digest(used) == digest(Channel("sales"))
+    assert (digest(Channel("sales")) != digest(Channel("support"))) == tells_apart
