@@ -125,7 +125,7 @@ def test_every_sdk_gives_a_failure_the_same_grade_key_and_outcome(play):
 
 def test_after_a_crash_an_equal_call_of_an_undeclared_step_pauses(play):
     scripts, handle = play("plain:die plain:die", crash="kill")
-    assert "`plain`" in reaches(handle, "paused").reason
+    assert "again after a crash has interrupted it" in reaches(handle, "paused").reason
     assert scripts.names() == ["plain"]
     handle.resume()
     completes(handle)

@@ -79,7 +79,7 @@ def test_a_finished_branch_of_a_stopped_block_is_listed(stops):
 def test_a_reservation_that_no_code_has_taken_pauses_the_session(stops, kept, effects):
     handle = stops.start("failed_block")
     assert stops.ending(handle) == ("paused", "reserve-b", ["unreceived"])
-    handle.resume(keep=kept)
+    handle.resume(keep=kept, undo=[] if kept else ["reserve"])
     until(lambda: handle.status().finished)
     assert stops.ending(handle) == ("completed", effects, [])
 

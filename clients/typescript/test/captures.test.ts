@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { EventEmitter } from "node:events";
+import { runInThisContext } from "node:vm";
 
 import { encode } from "../src/codecs/plain.js";
 import { operandsOf } from "../src/source/text.js";
@@ -129,6 +130,45 @@ test("a step tells the agent the digests of the neighbours of a captured counter
   assert.equal((await called(2))?.adjacent?.[0], (await called(1))?.signature?.arguments[0]?.[1] ?? "no digest");
   assert.equal((await called(1000))?.adjacent, undefined);
   assert.equal((await called(2, [2]))?.adjacent, undefined);
+});
+
+/** Its classes have no file, like those of Node. */
+const library = runInThisContext(`({
+  Cache: class {
+    #entries = new Map([["a", 1], ["b", 2]]);
+    get size() { return this.#entries.size; }
+    get(key) { const value = this.#entries.get(key); this.#entries.delete(key); this.set(key, value); return value; }
+    set(key, value) { this.#entries.set(key, value); }
+    [Symbol.iterator]() { return this.#entries.entries(); }
+  },
+  Database: class {
+    #changes = 0;
+    constructor(file) { this.memory = file === ":memory:"; }
+    prepare() { return { get: () => ({ changes: this.#changes }), run: () => (this.#changes += 1) }; }
+  },
+})`, "node:library") as { Cache: new () => Map<string, number>; Database: new (file: string) => { prepare(): { run(): number } } };
+
+test("a change to a library's container or to a database in memory stops the role, and a read or a file does not", async () => {
+  const changing: Record<string, RoleFunction> = {
+    cache: (ctx) => {
+      const cache = new library.Cache();
+      return ctx.step("remember", () => void cache.set("a", 5));
+    },
+    headers: (ctx) => {
+      const headers = new Headers();
+      return ctx.step("sign", () => headers.set("signature", "1"));
+    },
+    database: (ctx) => {
+      const database = new library.Database(":memory:");
+      return ctx.step("insert", () => database.prepare().run());
+    },
+  };
+  for (const [name, role] of Object.entries(changing)) assert.ok(only(await afterStep(role), "failed").error.includes(`variable \`${name}\``));
+  const harmless = await afterStep((ctx) => {
+    const [cache, database] = [new library.Cache(), new library.Database("orders.db")];
+    return ctx.step("read", () => Number(cache.get("a")) + database.prepare().run());
+  });
+  assert.equal(resultOf(harmless), 2);
 });
 
 test("the clients of libraries and the variables of the process may change", async () => {

@@ -56,7 +56,7 @@ def complete(cluster: Scratch) -> dict[str, bool]:
     child = _child(cluster)
     is_child_held = sessions.show(cluster, child)["status"] == "paused"
     for session in _PAUSED:
-        cluster.query("session", "resume", session)
+        cluster.query("session", "resume", session, *["--undo=book"] * (session == "tenants.untaken"))
     for session in [*_ASKING, child]:
         sessions.approve(cluster, session)
     expectations = ledger_sessions.judge(cluster, _ASKING | _PAUSED)

@@ -185,10 +185,12 @@ pub(crate) fn accept(
             role.instance.outbox.write(ToWorker::Cancel { reason: "the role was rolled back".to_owned() });
         }
         FromWorker::Compensable { orders, more } => compensations::accept(&mut role.instance, orders, !more),
-        FromWorker::Step { request, timeout_ms, begin, call, .. } => {
+        FromWorker::Step { request, timeout_ms, .. } => {
             // The deadline comes before the worker gives up a run that has timed out, which a second run must not overtake.
             let may_time_out = timeout_ms.is_some() && matches!(duty, Duty::Settle(_));
             let is_doubted = is_doubt(track.role, &key, calls);
+            let is_idempotent =
+                calls.state.leftover(&(track.role, key.clone())).is_some_and(|it| it.call.is_idempotent());
             if let Some(own) = role.compensation.as_mut().filter(|_| is_doubted || may_time_out) {
                 own.deadline = Some(EntryTime(timeout_ms.unwrap_or(0).saturating_add(env.now.0 + DOUBT_TIMEOUT_MS)));
                 own.raised = is_doubted.then(|| doubt_rerun((track.role, key), env, reporter, calls)).flatten();
@@ -196,7 +198,7 @@ pub(crate) fn accept(
             let run = ToWorker::Run {
                 request,
                 unknown: matches!(duty, Duty::Settle(_)),
-                lookup: matches!(duty, Duty::Settle(_)) && call.map_or(begin, |call| !call.idempotent),
+                lookup: matches!(duty, Duty::Settle(_)) && !is_idempotent,
                 timed_out: false,
                 reruns: 0,
                 execution,

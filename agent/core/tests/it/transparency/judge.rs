@@ -91,7 +91,11 @@ impl Evidence<'_> {
         let acted = outside.effects.iter().filter(|it| outside.is_unclear(it)).filter(is_unreported).count();
         require!(listed >= acted as u64, "an unclear effect stays without a report: {:?}", outside.unclear);
         // A fault may hide a success from the agent.
-        let open = outside.unclear.iter().filter(|key| self.has_faults || !outside.repeated.contains(*key)).count();
+        let has_succeeded = |key: &String| match outside.look_up(key) {
+            Some(effect) if self.has_faults => self.uses(effect) > 0,
+            _ => outside.repeated.contains(key),
+        };
+        let open = outside.unclear.iter().filter(|key| !has_succeeded(key)).count();
         require!(listed <= open as u64, "a report of an unclear step is needless: {:?}", details.orphaned);
         Ok(())
     }

@@ -38,10 +38,12 @@ class Described:
     """The exception that the attempt raised for the journal, and the one that it stands for."""
 
 
-def failure(function: Callable[..., Any], error: BaseException | None) -> BaseException | None:
+def failure(function: Callable[..., Any], error: BaseException, is_last_use: bool = True) -> BaseException:
     """The exception of an attempt as logs, hooks, spans and the timeline show it."""
     if isinstance(owner := getattr(function, "__self__", None), Described) and owner._failure:
-        (raised, shown), owner._failure = owner._failure, None
+        raised, shown = owner._failure
+        if is_last_use:
+            owner._failure = None
         return shown if raised is error else error
     return error
 

@@ -33,7 +33,7 @@ def paused(handle):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     cluster = Cluster(tmp_path_factory.mktemp("vault"), nodes=1)
-    cluster.environment["VAULT_TOKEN"] = TOKEN
+    cluster.environment |= {"VAULT_TOKEN": TOKEN, "PARTITION_KEY": "customer_id"}
     with cluster:
         cluster.deploy(VAULT)
         yield cluster
@@ -42,7 +42,7 @@ def cluster(tmp_path_factory):
 def test_a_secret_reaches_the_role_and_nothing_that_is_stored_or_shown(cluster):
     with cluster.client() as client:
         leak, fail, die = (client.start(f"vault.{name}", id=name) for name in ("leak", "fail", "die"))
-        assert leak.result(timeout=TIMEOUT) == ["*" * len(TOKEN), TOKEN[::-1]]
+        assert leak.result(timeout=TIMEOUT) == [True, True, TOKEN[::-1]]
         assert "raised ***" in paused(fail)
         assert "inherited ***" in paused(die)
     shown = cluster.cli("session", "show", "leak", "--steps").stdout + cluster.cli("session", "logs", "leak").stdout
@@ -53,6 +53,39 @@ def test_a_secret_reaches_the_role_and_nothing_that_is_stored_or_shown(cluster):
     # The node's write-ahead log holds its entries verbatim.
     assert any(TOKEN[::-1].encode() in file.read_bytes() for file in (cluster.directory / "n1").rglob("*.log"))
     assert files_with_the_token(cluster.directory) == []
+
+
+@pytest.mark.parametrize("how", ["result", "output", "child"])
+def test_a_secret_that_would_leave_its_session_pauses_it(cluster, how):
+    with cluster.client() as client:
+        assert "contains the value of a declared secret" in paused(client.start("vault.tell", how))
+    assert files_with_the_token(cluster.directory) == []
+
+
+def test_a_restored_value_has_its_secret_again_or_the_session_pauses(cluster):
+    def restart_with(token):
+        cluster.kill("agent")
+        cluster.environment["VAULT_TOKEN"] = token
+        cluster.start_agent("agent")
+
+    with cluster.client() as client:
+        handle = client.start("vault.remember")
+        until(lambda: handle.status().status == "waiting")
+        restart_with(TOKEN.upper())
+        handle.send("continue")
+        assert "secret" in paused(handle)
+        restart_with(TOKEN)
+        handle.resume()
+        assert handle.result(timeout=TIMEOUT) is True
+    assert files_with_the_token(cluster.directory) == []
+
+
+def test_a_parent_reads_the_error_that_the_timelines_mask(cluster):
+    with cluster.client() as client:
+        assert client.start("vault.ask", id="ask").result(timeout=TIMEOUT) is True
+        [child] = [info.id for info in client.list("vault.complain") if info.id.startswith("ask:")]
+    for id in ("ask", child):
+        assert "customer_id" not in cluster.cli("session", "show", id, "--steps").stdout + cluster.cli("session", "logs", id).stdout
 
 
 def test_a_missing_secret_pauses_only_the_sessions_that_need_it(cluster):

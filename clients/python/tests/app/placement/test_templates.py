@@ -32,8 +32,8 @@ def inspect():
         "is_forked": "rekindle.worker.template" in sys.modules,
         "cgroup": (own / "cgroup").read_text(),
         "draw": random.random(),
-        "environment": dict(os.environ),
-        "shown": dict(it.split("=", 1) for it in (own / "environ").read_text().rstrip("\\0").split("\\0")),
+        "environment": {name: it for name, it in os.environ.items() if name != "TEMPLATE_TOKEN"},
+        "shown": dict(it.split("=", 1) for it in (own / "environ").read_text().rstrip("\\0").split("\\0") if not it.startswith("TEMPLATE_TOKEN")),
         "inherited": subprocess.check_output(["sh", "-c", "echo $REKINDLE_WORKER_ROLE $REKINDLE_TEMPLATE"], text=True),
         "same": {
             "arguments": [sys.argv, sys.orig_argv, (own / "cmdline").read_text(), status["Name"]],

@@ -202,7 +202,7 @@ def test_other_credentials_are_refused(cluster, service, relayed):
         ("unauthenticated", {"authorization": None, "secrets": [secret]}),
         ("unauthenticated", {"authorization": operator}),
         ("forbidden", {"authorization": token(cluster, f"other-{relayed}", "--worker", "other")}),
-        ("invalid", {"protocol": 3}),
+        ("invalid", {"protocol": 4}),
         ("invalid", {"roles": 1}),
         ("invalid", {"name": "x" * 70_000}),
     ]:

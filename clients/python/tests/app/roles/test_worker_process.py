@@ -140,7 +140,7 @@ class Agent:
 def agent(tmp_path):
     agent = Agent(tmp_path)
     try:
-        assert agent.expect("hello")["protocol"] == 2
+        assert agent.expect("hello")["protocol"] == 3
         yield agent
         assert agent.close() == 0
     finally:

@@ -67,7 +67,7 @@ def cyclic(item):
 
 
 def request(call, **process):
-    run = {"context": object(), "loaded": None, "tokens": (), "role": SimpleNamespace(function=pay), "rules": editions.CURRENT} | process
+    run = {"context": object(), "loaded": None, "tokens": (), "role": SimpleNamespace(function=pay), "rules": editions.CURRENT, "memos": {"edition/3": "+0"}} | process
     return Request(SimpleNamespace(run=SimpleNamespace(**run), function=call, arguments=(), keywords={}))
 
 

@@ -42,7 +42,7 @@ def test_the_test_kit_waits_without_jitter():
 
 
 def test_sessions_wait_differently_unless_the_policy_forbids_it(as_in_production):
-    waits = {wait_of(Retry(initial="1h", max="1d")) for _ in range(3)}
+    waits = {wait_of(Retry(initial="1h", max="1d"), id=id) for id in "abc"}
     waits.add(wait_of(Retry(initial="1h", max="1d"), crash="everywhere"))
     assert len(waits) > 1 and all(3600 <= wait <= 5400 for wait in waits)
     assert wait_of(Retry(initial="1h", max="1d", jitter=False)) == 3600

@@ -405,7 +405,7 @@ def test_a_finished_branch_of_a_cancelled_block_is_listed_and_not_compensated(ma
         until(lambda: cancelled)
         provider.release("hotel")
         _, listed = provider.end(handle) if ending == "stop" else replay(provider, handle)
-    assert sorted(listed) == [("charge", "unreceived"), ("do", "unreceived")]
+    assert sorted(listed) == [("charge", "unreceived"), *[("check", "unclear")] * (ending == "failure"), ("do", "unreceived")]
 
 
 async def give_up(kind, task, rival):

@@ -72,10 +72,13 @@ async def take_the_finished(provider, ctx):
 
 LOSING = {
     "gather": lambda provider, ctx: asyncio.gather(book("hotel"), refuse(ctx)),
-    "no value": lambda provider, ctx: asyncio.gather(book_quietly(), refuse(ctx)),
-    "unfinished": lambda provider, ctx: asyncio.gather(book_and_wait(ctx), refuse(ctx)),
-    "group": lambda provider, ctx: in_group(book_quietly(), refuse(ctx)),
+    "group": lambda provider, ctx: in_group(book("hotel"), refuse(ctx)),
     "never awaited": lambda provider, ctx: await_in_turn(refuse(ctx)),
+}
+STORING = {
+    "unfinished": lambda provider, ctx: asyncio.gather(book_and_wait(ctx), refuse(ctx)),
+    "gather": lambda provider, ctx: asyncio.gather(book_quietly(), refuse(ctx)),
+    "group": lambda provider, ctx: in_group(book_quietly(), refuse(ctx)),
 }
 TAKING = {
     "exceptions": lambda provider, ctx: asyncio.gather(book_quietly(), refuse(ctx), return_exceptions=True),
@@ -119,7 +122,7 @@ def played(provider, block, saves=False, fails=False, **options):
 
 def resumed(provider, handle, **options):
     assert provider.end(handle) == ("paused", [("book", "unreceived")])
-    handle.resume(**options)
+    handle.resume(**options or {"undo": ["book"]})
     until(lambda: handle.status().finished)
     return provider.end(handle), handle.result()
 
@@ -136,6 +139,24 @@ def test_the_booking_outlasts_a_checkpoint(provider, options):
     with played(provider, LOSING["gather"], **options) as handle:
         assert resumed(provider, handle) == (("completed", []), "done")
     assert provider.effects == ["flight", "hotel", "mail", "undo hotel"]
+
+
+def test_a_resume_has_to_keep_or_undo_the_booking(provider):
+    with played(provider, LOSING["gather"]) as handle:
+        provider.end(handle)
+        with pytest.raises(rekindle.InvalidRequest, match="`--keep book` keeps it, and `--undo book` compensates it"):
+            handle.resume()
+        with pytest.raises(rekindle.InvalidRequest, match="both kept and undone"):
+            handle.resume(keep=["book"], undo=["book"])
+        assert handle.status().status == "paused"
+    assert provider.effects == ["flight", "hotel"]
+
+
+@pytest.mark.parametrize("block", kinds(STORING))
+def test_the_booking_of_a_branch_without_a_value_is_only_listed(provider, block):
+    with played(provider, block) as handle:
+        assert provider.end(handle) == ("completed", [("book", "unreceived")])
+    assert provider.effects == ["flight", "hotel"]
 
 
 def test_the_command_in_the_pause_keeps_the_booking(provider):
@@ -163,7 +184,7 @@ def test_a_cancellation_after_the_resume_does_not_compensate_it_again(provider):
     provider.hold("undo hotel")
     with played(provider, LOSING["gather"]) as handle:
         assert provider.end(handle)[0] == "paused"
-        handle.resume()
+        handle.resume(undo=["book"])
         provider.reach("undo hotel")
         handle.cancel()
         provider.release("undo hotel")

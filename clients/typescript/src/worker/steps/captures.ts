@@ -11,6 +11,7 @@ import { types } from "node:util";
 import { isRecord } from "../../codecs/digests.js";
 import { connectionFields } from "../../connections.js";
 import { operandsOf, parametersOf, textOf, tokensOf } from "../../source/text.js";
+import { contentsOf } from "./containers.js";
 import { boundCall } from "./declarations.js";
 import { type Scope, isOfApp, privateFieldsOf, scopesOf } from "./inspector.js";
 import { ADVANCED, type Cursor, isIterator, watchIterator, withSources } from "./iterators.js";
@@ -262,12 +263,13 @@ function classTextOf(value: object): string | undefined {
 }
 
 /**
- * The keys and the primitive values in plain data. An object of a library or of the process may change freely, so it has none, like
- * `undefined`. The watch passes a list for the `iterators`. It also gets the instances of the app's classes, and a value for each key.
+ * The keys and the primitive values in plain data. A client of a library or an object of the process may change freely, so it has none, like
+ * `undefined`. The watch passes a list for the `iterators`. It also gets the instances of the app's classes, the containers of libraries, and a value for each key.
  */
 function partsOf(root: unknown, isResource: (value: object) => boolean, limit: number, iterators?: Cursor[]): unknown[] {
   const parts: unknown[] = [];
   const seen = new Set<object>();
+  const foreign = new Map<object, [unknown, unknown][]>();
   const add = (key: unknown, value: unknown): void => {
     if (value === undefined || value === null || typeof value === "function") return;
     if (typeof value !== "object") return void parts.push(key, value);
@@ -280,7 +282,11 @@ function partsOf(root: unknown, isResource: (value: object) => boolean, limit: n
     if (ArrayBuffer.isView(value)) {
       return void parts.push(key, createHash("sha1").update(new Uint8Array(value.buffer, value.byteOffset, value.byteLength)).digest("hex"));
     }
-    if (!(isPlain || isCollection(value) || isRecord(value) || (iterators && classTextOf(value) !== undefined))) return;
+    if (!(isPlain || isCollection(value) || isRecord(value) || (iterators && classTextOf(value) !== undefined))) {
+      const contents = iterators && (foreign.get(value) ?? contentsOf(value, limit));
+      if (contents === undefined) return;
+      foreign.set(value, contents);
+    }
     parts.push(key);
     if (iterators) parts.push(NESTED);
     seen.add(value);
@@ -289,7 +295,7 @@ function partsOf(root: unknown, isResource: (value: object) => boolean, limit: n
   // The set grows meanwhile.
   for (const value of seen) {
     const isPlain = Object.getPrototypeOf(value) === Object.prototype;
-    const entries = !isPlain && isCollection(value) ? (value as unknown[]).entries() : fieldsOf(value, !isPlain && iterators !== undefined);
+    const entries = foreign.get(value) ?? (!isPlain && isCollection(value) ? (value as unknown[]).entries() : fieldsOf(value, !isPlain && iterators !== undefined));
     for (const [key, item] of entries) {
       if (parts.length >= limit) return parts;
       // An empty item still lengthens an array.

@@ -141,6 +141,9 @@ impl Rollbacks {
         if let Some(claimed) = claimed.filter(|it| it.is_disturbed || is_unverified || call.is_reported) {
             self.report(leftover.0, &claimed);
         }
+        if role != leftover.0 && call.origin.is_some() {
+            self.hand_over_unclear(leftover, (role, &call.id(key)));
+        }
         let call = Call { detail, doubt, is_unkeyed, offer, ..call.clone() };
         self.of(role).calls.insert(key.to_owned(), Box::new(call));
     }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 
-use super::{UnclearStep, UnclearSteps};
+use super::{LeftoverId, UnclearStep, UnclearSteps};
 use crate::interactions::effects::{Call, Effects, Fate};
 use crate::rollback::{AffectedStep, Rollbacks};
 
@@ -64,6 +64,14 @@ impl Rollbacks {
                 count,
             })
         })
+    }
+
+    /// Another member of a pool continues a leftover under its key, so that member's success has to remove it.
+    pub(super) fn hand_over_unclear(&mut self, (owner, id): &LeftoverId, (role, new_id): (RoleId, &str)) {
+        if let Some(step) = self.of(*owner).unclear.as_ref().and_then(|steps| steps.open.get(id)).cloned() {
+            self.of(*owner).note_unclear(id, None);
+            self.of(role).note_unclear(new_id, Some(&step));
+        }
     }
 
     /// Lists the steps that a checkpoint has passed. Only the count remains of those under whose keys nothing can run any more.

@@ -23,12 +23,47 @@ async def leak(ctx: rekindle.Context) -> list[object]:
     token = os.environ["TOKEN"]
     print("printed", token, flush=True)
     logging.warning("logged %s", token)
-    await ctx.step("echo", echo, token)
+    echoed = await ctx.step("echo", echo, token)
     try:
         await ctx.step("reject", reject, token)
-    except ValueError:
-        await ctx.output(f"output {token}")
-    return [token, token[::-1]]
+    except ValueError as error:
+        return [echoed == echo(token), str(error) == f"{token} is rejected", token[::-1]]
+    return []
+
+
+@app.workflow(secrets={"TOKEN": {"env": "VAULT_TOKEN"}}, checkpoint_every=1)
+async def remember(ctx: rekindle.Context) -> bool:
+    token = os.environ["TOKEN"]
+    stars = "*" * len(token)
+    saved = ctx.restored or await ctx.step("echo", echo, f"{stars} {token}")
+    await ctx.checkpoint(saved)
+    await ctx.signal("continue")
+    return bool(saved == echo(f"{stars} {token}"))
+
+
+@app.workflow(secrets={"TOKEN": {"env": "VAULT_TOKEN"}})
+async def tell(ctx: rekindle.Context, how: str) -> str:
+    token = os.environ["TOKEN"]
+    if how == "output":
+        await ctx.output(token)
+    elif how == "child":
+        await ctx.call(complain, token)
+    return token
+
+
+@app.workflow
+async def complain(ctx: rekindle.Context, field: str) -> None:
+    raise rekindle.TerminalError(f"missing {field}")
+
+
+@app.workflow
+async def ask(ctx: rekindle.Context) -> bool:
+    field = os.environ["PARTITION_KEY"]
+    try:
+        await ctx.call(complain, field)
+    except rekindle.SessionFailed as error:
+        return f"missing {field}" in str(error)
+    return False
 
 
 @app.workflow(secrets=["VAULT_TOKEN"])
