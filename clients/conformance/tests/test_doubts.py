@@ -128,7 +128,7 @@ def test_after_a_crash_an_equal_call_of_an_undeclared_step_pauses(play):
     assert "again after a crash has interrupted it" in reaches(handle, "paused").reason
     assert scripts.names() == ["plain"]
     handle.resume()
-    completes(handle)
+    assert orphans(handle) == ["plain"]
     assert (scripts.names(), len(set(scripts.keys()))) == (["plain", "plain"], 1)
 
 

@@ -24,7 +24,7 @@ _INTERNAL = {
     *(f"{kind}.__init__" for kind in ("AsyncHandle", "Child", "Context", "FailedMessage", "Handle", "Message")),
     *("App.first_role", "FailedMessage.encoded", "Recovery.of", "Retry.allows", "Retry.delay"),
     *("App.has_protocol", "App.may_roll_back", "Callback.__init__", "Protocol.positioned_text", "Request.__init__"),
-    *("Retry.delay_after", "Retry.pauses_after", "openai_agents.ProtocolTools.expand", "sql.Relay.__init__"),
+    *("Retry.delay_after", "openai_agents.ProtocolTools.expand", "sql.Relay.__init__"),
 }
 # Programs only construct these. Their other members and their bases follow the framework's version.
 _PLUGINS = {"rekindle.pydantic_ai.Durability", "rekindle.pydantic_ai.ProtocolTools"}

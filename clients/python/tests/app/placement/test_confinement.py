@@ -47,7 +47,7 @@ def test_a_secret_reaches_the_role_and_nothing_that_is_stored_or_shown(cluster):
         assert "inherited ***" in paused(die)
     shown = cluster.cli("session", "show", "leak", "--steps").stdout + cluster.cli("session", "logs", "leak").stdout
     assert "logged ***" in shown and "*** is rejected" in shown
-    assert "was replaced by asterisks in the result of a step" in shown
+    assert "occurs in the result of a step, and is not stored" in shown
     assert TOKEN not in shown
     until(lambda: "printed ***" in (cluster.directory / "agent.log").read_text())
     # The node's write-ahead log holds its entries verbatim.

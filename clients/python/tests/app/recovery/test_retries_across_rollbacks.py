@@ -59,11 +59,11 @@ def unbook(_):
 def book(settling):
     calls.append(rekindle.idempotency_key())
     if len(runs) == 1:
-        raise rekindle.OutcomeUnknown("no reply") if len(calls) > 1 and settling == "acts" else OSError
+        raise rekindle.OutcomeUnknown("no reply") if settling == "acts" else OSError
 
 
 @pytest.mark.parametrize(("settling", "status"), [("acts", "paused"), ("raises", "completed")])
-def test_a_step_that_may_have_acted_while_it_was_settled_keeps_its_order(cluster, settling, status):
+def test_only_a_step_that_has_lost_its_reply_keeps_its_order(cluster, settling, status):
     async def order(ctx):
         runs.append(None)
         if len(runs) == 1:
