@@ -6,7 +6,8 @@ from `OPTIONS` and the endings of its first runs. Each run records its effect fi
 and creates the file `caught`.
 
 * `raise`, `refuse`: raises the error of a refused connection; a terminal one.
-* a number: raises an error with that HTTP status.
+* a number: raises an error with that HTTP status. After `final`, a terminal error wraps it.
+* `own`: raises an error of the app that no step declares.
 * `bug`, `sold`: raises a built-in error; one that the step `vend` declares as a refusal.
 * `skip`, `later`: raises `NotExecuted`; asks for a retry.
 * `reset`: raises an error whose cause is a lost connection.
@@ -33,10 +34,17 @@ import rekindle
 
 SOON = rekindle.Retry(attempts=2, initial=0.01)
 NEVER = rekindle.Retry(initial=3600, max=3600)
+
+
+class PaymentError(Exception):
+    pass
+
+
 ERRORS: dict[str | None, Callable[[], Exception]] = {
     "raise": ConnectionRefusedError,
     "refuse": lambda: rekindle.TerminalError("refused"),
     "bug": ValueError,
+    "own": PaymentError,
     "sold": IndexError,
     "skip": rekindle.NotExecuted,
     "later": lambda: rekindle.RetryAfter(0.01),
@@ -55,8 +63,11 @@ async def act(job: Job, word: str) -> object:
         raise RuntimeError("no reply") from ConnectionResetError()
     if ending in ERRORS:
         raise ERRORS[ending]()
-    if ending and ending.isdigit():
-        raise HTTPError("/charges", int(ending), "failed", Message(), None)
+    if ending and (status := ending.removeprefix("final")).isdigit():
+        error = HTTPError("/charges", int(status), "failed", Message(), None)
+        if status == ending:
+            raise error
+        raise rekindle.TerminalError("rejected") from error
     if ending == "die":
         job.crash_point("step")
     if ending == "hang":

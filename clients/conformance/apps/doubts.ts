@@ -29,6 +29,8 @@ async function act(input: unknown, word: string): Promise<Receipt> {
   if (ending === "reset") throw new Error("no reply", { cause: { code: "ECONNRESET" } });
   if (ending === "refuse") throw new TerminalError("refused");
   if (ending === "die") job.crashPoint("step");
+  if (ending?.startsWith("final")) throw Object.assign(new TerminalError("rejected"), { cause: { status: Number(ending.slice(5)) } });
+  if (ending === "own") throw new (class PaymentError extends Error {})();
   if (ending === "bug") throw new TypeError("bug");
   if (ending === "sold") throw new SoldOut();
   if (ending === "skip") throw new NotExecuted();

@@ -66,6 +66,7 @@ GRADES = {
     "plain:bug": ("plain=a", "plain?1", "completed"),
     "plain:sold": ("plain=a", "plain?1", "completed"),
     "vend:bug": ("vend=a", "vend?1", "completed"),
+    "vend:own": ("vend=a", "vend?1", "completed"),
     "insist:503": ("insist=a insist=a", "", "completed"),
     "insist:503,503 fail": ("insist=a insist=a", "insist?1", "failed"),
     "insist:500,402 fail": ("insist=a insist=a", "insist?1", "failed"),
@@ -121,6 +122,17 @@ def test_every_sdk_gives_a_failure_the_same_grade_key_and_outcome(play):
 
     sessions = {script: play(script) for script in GRADES}
     assert {script: outcome(*session) for script, session in sessions.items()} == GRADES
+
+
+@pytest.mark.parametrize("language", ["python", "typescript"])
+def test_a_terminal_error_for_a_status_keeps_an_earlier_doubt(play):
+    expected = {
+        "insist:reset,final429 fail": ("insist insist insist undo-insist", ""),
+        "insist:reset,final402,final402 fail": ("insist insist insist", ""),
+        "insist:reset,final401,final401 fail": ("insist insist insist insist undo-insist", ""),
+    }
+    sessions = {script: play(script) for script in expected}
+    assert {script: verdict(*session) for script, session in sessions.items()} == expected
 
 
 def test_after_a_crash_an_equal_call_of_an_undeclared_step_pauses(play):

@@ -71,6 +71,7 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
             `readonly=True` declares that the function has no effect, like a query or a model call.
             It implies `idempotent`, and a rollback may drop the step without a report.
             `refusals` has the exception classes after which the step has certainly had no effect, so that it is not listed.
+            Without it, all classes of the app count as such.
             The app's own classes need no declaration, unless another error causes them.
             `hedge=True` is for an idempotent step that may hang under a retry around `wait_for`. If the retry has waited for
             `cancel_grace`, a hedged attempt runs the function again concurrently, under the same key. The first success counts.

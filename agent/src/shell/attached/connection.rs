@@ -2,7 +2,7 @@
 //!
 //! Invariant: the lease ends here no earlier than on the worker, which counts from when it sent its request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::num::NonZeroUsize;
 use std::pin::pin;
@@ -28,6 +28,7 @@ use super::neighbour::{self, Neighbour};
 use super::parts::Assembly;
 use super::roster::{Change, Ending, Peer, Roster, Standing};
 use crate::shell::workers::charges;
+use crate::shell::workers::mask::Mask;
 
 /// How long the leader may take to answer a claim.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -181,6 +182,12 @@ impl Connection {
         tracing::info!(worker = self.peer.name, "a worker has attached");
         let (input, output) = tokio::io::split(socket);
         let (renewed, renewals) = watch::channel(Renewals::default());
+        // An attached worker gets no secrets from its agent.
+        let (id, roster, mask, mut refused) = (self.id, Arc::clone(&self.roster), Mask::default(), BTreeSet::new());
+        let refuse_secrets = move |frames: &mut _| match mask.restore_all(frames, &mut refused) {
+            failures if failures.is_empty() => Ok(()),
+            failures => roster.deliver(id, failures, Vec::new()),
+        };
         let mut writing = pin!(
             Writer::new(
                 output,
@@ -189,7 +196,7 @@ impl Connection {
                 self.peer.process.is_some(),
                 self.peer.max_steps.is_some()
             )
-            .run(outgoing, renewals)
+            .run(outgoing, renewals, refuse_secrets)
         );
         let (close, is_writing) = tokio::select! {
             biased;

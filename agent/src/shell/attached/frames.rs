@@ -128,6 +128,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         mut self,
         mut outgoing: mpsc::UnboundedReceiver<Vec<Frame<ToWorker>>>,
         mut renewals: watch::Receiver<Renewals>,
+        mut prepare: impl FnMut(&mut Vec<Frame<ToWorker>>) -> Result<(), Close>,
     ) -> Result<(), Close> {
         let mut batches = Vec::new();
         loop {
@@ -140,6 +141,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
                 },
                 _ = outgoing.recv_many(&mut batches, usize::MAX) => {}
             }
+            batches.iter_mut().try_for_each(&mut prepare)?;
             for mut frame in batches.drain(..).flatten() {
                 if !self.write_parts(&mut frame.body, &mut renewals).await? {
                     return self.flush().await;

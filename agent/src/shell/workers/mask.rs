@@ -19,7 +19,7 @@ use rekindle_model::revision::roles::RoleSettings;
 use rekindle_model::values::payload;
 use rekindle_processes::launcher::secrets;
 use rekindle_processes::log::secrets::{MIN_FRAGMENT_BYTES, Secrets, credentials, spellings};
-use rekindle_wire::frames::{Frame, FromWorker, ToWorker};
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_wire::matching::CLOCK_MEMO;
 use serde_json::Value;
 
@@ -185,12 +185,32 @@ impl Mask {
         Ok(())
     }
 
-    /// Puts the secrets back into the value of a frame for a worker. An error says why the frame's instance cannot continue.
-    pub(super) fn restore(&self, frame: &mut Frame<ToWorker>) -> Result<(), String> {
-        let is_error = match &frame.header {
-            ToWorker::Result { outcome, .. } => *outcome != Verdict::Ok,
-            header => matches!(header, ToWorker::Child { .. }),
-        };
+    /// Puts the secrets back into the frames for a worker. An instance that would get asterisks is aborted, and joins the `refused`.
+    /// Returns the frames with which such instances fail.
+    pub(crate) fn restore_all(
+        &self,
+        frames: &mut Vec<Frame<ToWorker>>,
+        refused: &mut BTreeSet<InstanceId>,
+    ) -> Vec<Frame<FromWorker>> {
+        let mut failures = Vec::new();
+        frames.retain_mut(|frame| {
+            if refused.contains(&frame.instance) {
+                return matches!(frame.header, ToWorker::Abort { .. });
+            }
+            if let Err(error) = self.restore(frame) {
+                let header = FromWorker::Failed { error, traceback: None, crashed: false, diverged: true };
+                failures.push(Frame { instance: frame.instance, header, body: Bytes::new() });
+                refused.insert(frame.instance);
+                (frame.header, frame.body) = (ToWorker::Abort { abandoned: true, stopping: true }, Bytes::new());
+            }
+            true
+        });
+        failures
+    }
+
+    /// An error says why the frame's instance cannot continue.
+    fn restore(&self, frame: &mut Frame<ToWorker>) -> Result<(), String> {
+        let is_error = matches!(frame.header, ToWorker::Result { outcome, .. } if outcome != Verdict::Ok);
         let Some(content_type) = frame.header.content_type_mut() else { return Ok(()) };
         let Some((rest, description)) = payload::split_secrets(content_type) else { return Ok(()) };
         match references::restore(description, &frame.body, &self.patterns) {
@@ -198,8 +218,8 @@ impl Mask {
             // A provider's error often quotes the key that is then replaced, and every later replay would stop at it.
             None if is_error => {}
             None => {
-                return Err("a recorded value contains a secret that has changed, or that this host lacks; restore that secret, or \
-                            declare its earlier value as one more secret and upgrade the session"
+                return Err("a recorded value or a child's error contains a secret that has changed, or that this app or worker lacks; restore \
+                            that secret, or declare its value as one more secret of the app and upgrade the session"
                     .to_owned());
             }
         }

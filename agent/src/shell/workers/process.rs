@@ -6,7 +6,6 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use rekindle_agent_core::ProcessId;
 use rekindle_keeper::messages::End;
 use rekindle_model::ids::{Generation, SessionId};
@@ -207,23 +206,13 @@ impl WorkerTask {
         (request, Arc::new(mask))
     }
 
-    /// Puts the secrets back into the frames for the worker. An instance fails if it would get asterisks, and is then among the `refused`.
+    /// Puts the secrets back into the frames for the worker, and reports the instances that fail instead.
     fn restore(&self, frames: &mut Vec<Frame<ToWorker>>, mask: &Mask, refused: &mut BTreeSet<InstanceId>) {
-        frames.retain_mut(|frame| {
-            if refused.contains(&frame.instance) {
-                return matches!(frame.header, ToWorker::Abort { .. });
-            }
-            if let Err(error) = mask.restore(frame) {
-                let header = FromWorker::Failed { error, traceback: None, crashed: false, diverged: true };
-                let failure =
-                    Event::Frames(self.id, vec![Frame { instance: frame.instance, header, body: Bytes::new() }]);
-                let events = self.events.clone();
-                self.tasks.spawn(async move { drop(events.send(failure).await) });
-                refused.insert(frame.instance);
-                (frame.header, frame.body) = (ToWorker::Abort { abandoned: true, stopping: true }, Bytes::new());
-            }
-            true
-        });
+        let failures = mask.restore_all(frames, refused);
+        if !failures.is_empty() {
+            let (events, event) = (self.events.clone(), Event::Frames(self.id, failures));
+            self.tasks.spawn(async move { drop(events.send(event).await) });
+        }
     }
 
     /// Passes frames on until the socket closes. Returns what was wrong with a malformed one.

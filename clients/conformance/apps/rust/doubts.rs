@@ -41,7 +41,7 @@ async fn act((job, word): (Job, String)) -> Result<Receipt> {
         Some("reset") => return Err(io::Error::other(io::Error::from(io::ErrorKind::ConnectionReset)).into()),
         Some("refuse") => return Err(Error::terminal("refused").into()),
         Some("die") => job.crash_point("step")?,
-        Some("bug") => return Err("bug".into()),
+        Some("bug" | "own") => return Err("bug".into()),
         Some("sold") => return Err(SoldOut.into()),
         Some("skip") => return Err(Error::not_executed().into()),
         Some("later") => return Err(Error::retry_in(Duration::from_millis(10), "busy").into()),

@@ -10,14 +10,16 @@ from ..plans import Action, walk
 from .case import Case
 from .waits import is_callback
 
+_AFTER_CRASH = "again after a crash has interrupted it"
 _EXHAUSTED = re.compile(r"\(failure \d+ at the same place\)|during a rollback, the worker|could not compensate")
 
 
 def check_pauses(case: Case) -> None:
-    """Only a discrepancy pauses a session that has restarts left, and under `on_orphan="pause"` each one does."""
+    """Only a discrepancy or an unsafe repeat pauses a session that has restarts left. Under `on_orphan="pause"`, each discrepancy does."""
     evidence, mode = case.evidence, case.plan.mode
     for pause in evidence.pauses:
         has_cause = mode not in ("replay", "patient") and "rolled back" in pause
+        has_cause |= _AFTER_CRASH in pause and any(_is_repeated(case, event.id) for event in evidence.of("unknown"))
         case.require(has_cause or (case.plan.is_fragile and _EXHAUSTED.search(pause)), "needless pause", pause)
     case.require(not evidence.unsafe, "hint", f"a hint advised a rewind past {evidence.unsafe}")
     if mode == "pause" and evidence.status == "completed" and not case.is_rewound and not evidence.pauses:
@@ -26,6 +28,13 @@ def check_pauses(case: Case) -> None:
             # A delivery that crosses the withdrawal is listed, but the agent has already continued.
             needs_no_pause |= is_callback(report) and not evidence.has_warned_of_callback
             case.require(needs_no_pause, "no pause", f"{report} is only reported")
+
+
+def _is_repeated(case: Case, id: int) -> bool:
+    """Whether a run has an equal call after this step, which is neither idempotent nor has a lookup."""
+    copies = (sum(it.id == id for it in walk(variant)) for round in case.plan.rounds for variant in round.variants)
+    action = case.actions[str(id)]
+    return action.recovery == "none" and (max(copies) > 1 or action.repeats > 0)
 
 
 def check_reports(case: Case) -> None:

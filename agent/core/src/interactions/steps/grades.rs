@@ -4,6 +4,8 @@
 
 use rekindle_wire::outcomes::{Cause, ErrorFacts, Lookup, Miss};
 
+/// A provider that answers with one of these has not looked at the request's idempotency key.
+const TURNED_AWAY: [u16; 4] = [401, 403, 408, 429];
 const CONFLICT: u16 = 409;
 /// With this status, a proxy reports that it has lost the reply.
 const GATEWAY_TIMEOUT: u16 = 504;
@@ -31,6 +33,8 @@ pub(crate) struct Graded {
     pub(crate) keyed: bool,
     pub(crate) unsent: bool,
     pub(crate) settles_itself: bool,
+    /// The HTTP status among its errors, from feature level 13 on.
+    pub(crate) status: Option<u16>,
 }
 
 impl Graded {
@@ -54,12 +58,17 @@ impl Graded {
             _ if miss.errors.iter().all(is_refusal) => Grade::Refused,
             _ => Grade::Unclear,
         };
-        Graded { grade, cause, lookup, retry, pause, keyed, unsent, settles_itself }
+        let status = miss.errors.iter().find_map(|error| error.status).filter(|_| is_graded);
+        Graded { grade, cause, lookup, retry, pause, keyed, unsent, settles_itself, status }
     }
 
     /// Whether the step's code has stated that it has had no effect, in this attempt or an earlier one.
     pub(crate) fn is_final_refusal(self) -> bool {
-        self.grade == Grade::Refused && self.cause == Cause::Terminal && self.lookup != Some(Lookup::Failed)
+        let is_turned_away = self.status.is_some_and(|status| TURNED_AWAY.contains(&status));
+        self.grade == Grade::Refused
+            && self.cause == Cause::Terminal
+            && self.lookup != Some(Lookup::Failed)
+            && !is_turned_away
     }
 }
 

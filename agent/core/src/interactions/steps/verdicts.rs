@@ -62,9 +62,9 @@ pub(crate) fn of_settlement(reported: Reported) -> Verdict {
 
 /// The doubt after the attempt with this number. A worker that reports no facts leaves none, as in its release.
 ///
-/// A later error says nothing about an earlier lost attempt, so that doubt stays.
+/// A later error says nothing about an earlier lost attempt, so that doubt stays. Only a `TerminalError` without a status ends it.
 fn doubt_after(miss: Option<Graded>, was_unknown: bool, step: &Step, env: &Env) -> Option<Doubt> {
-    let (miss, number) = (miss.filter(|miss| !miss.is_final_refusal())?, step.attempt.number);
+    let (miss, number) = (miss.filter(|miss| !miss.is_final_refusal() || miss.status.is_some())?, step.attempt.number);
     let stays_unknown = match miss.lookup {
         Some(Lookup::Failed) => true,
         Some(Lookup::Empty) => false,

@@ -57,8 +57,8 @@ def of_error(error: BaseException, refusals: Refusals) -> Miss:
 
 
 def _is_refusal(error: BaseException, refusals: Refusals) -> bool:
-    """The app raises a class of its own on purpose, unlike a library's or a built-in one."""
+    """The app raises a class of its own on purpose, unlike a library's or a built-in one. A declaration replaces that guess."""
     if isinstance(error, (TerminalError, NotExecuted, RetryAfter, *refusals)):
         return True
     module = type(error).__module__
-    return module.partition(".")[0] != "rekindle" and source_files.is_own(sys.modules.get(module))
+    return not refusals and module.partition(".")[0] != "rekindle" and source_files.is_own(sys.modules.get(module))

@@ -88,6 +88,18 @@ def test_a_parent_reads_the_error_that_the_timelines_mask(cluster):
         assert "customer_id" not in cluster.cli("session", "show", id, "--steps").stdout + cluster.cli("session", "logs", id).stdout
 
 
+def test_a_parent_without_the_secret_in_its_childs_error_pauses(cluster):
+    app = rekindle.App("front")
+
+    @app.workflow
+    async def order(ctx):
+        with contextlib.suppress(rekindle.SessionFailed):
+            await ctx.call("vault.quote")
+
+    with app.serve(endpoints=cluster.endpoints) as client:
+        assert "a child's error contains a secret" in paused(client.start(order))
+
+
 def test_a_missing_secret_pauses_only_the_sessions_that_need_it(cluster):
     with cluster.client() as client:
         assert "`VAULT_ABSENT`, which is not set for its agent" in paused(client.start("vault.lack"))

@@ -56,6 +56,11 @@ async def complain(ctx: rekindle.Context, field: str) -> None:
     raise rekindle.TerminalError(f"missing {field}")
 
 
+@app.workflow(secrets=["VAULT_TOKEN"])
+async def quote(ctx: rekindle.Context) -> None:
+    raise rekindle.TerminalError(f"{os.environ['VAULT_TOKEN']} is rejected")
+
+
 @app.workflow
 async def ask(ctx: rekindle.Context) -> bool:
     field = os.environ["PARTITION_KEY"]
