@@ -155,7 +155,7 @@ test("a change to a library's container or to a database in memory stops the rol
       return ctx.step("remember", () => void cache.set("a", 5));
     },
     headers: (ctx) => {
-      const headers = new Headers();
+      const headers = new globalThis.Headers();
       return ctx.step("sign", () => headers.set("signature", "1"));
     },
     database: (ctx) => {

@@ -111,7 +111,7 @@ test("retries, their timers, the idempotency key and the compensation follow an 
   const agent = new Agent(appOf((ctx) => ctx.step("s", () => assert.fail(), { retry: 2 })));
   await agent.start({ ledger: { matching: {} } });
   const { payload } = only(await agent.send({ type: "run", request: 1 }), "complete");
-  const waits = await agent.send({ type: "result", request: 1, outcome: "error", order: 1, now: 0, payload, assigned: "0/step/s/7" });
+  const waits = await agent.send({ type: "result", request: 1, outcome: "error", order: 1, now: 0, payload, assigned: "0/step/s/7", backoff_ms: 100 });
   assert.equal(only(waits, "sleep").key, "0/step/s/7/1/wait");
   const { key, call } = only(await agent.send({ type: "fired", request: 2, now: 0 }), "step");
   assert.deepEqual([key, call.signature], ["0/step/s/7/2", undefined]);

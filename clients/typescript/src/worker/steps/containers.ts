@@ -30,7 +30,7 @@ function isInMemory(value: Partial<Database>): value is Database {
 function isContainer(value: object): value is Iterable<unknown> {
   if (!(Symbol.iterator in value) || Symbol.asyncIterator in value || value instanceof EventEmitter) return false;
   const { size, length } = value as { size?: unknown; length?: unknown };
-  return Number.isInteger(size ?? length) || value instanceof Headers || value instanceof FormData;
+  return Number.isInteger(size ?? length) || value instanceof globalThis.Headers || value instanceof globalThis.FormData;
 }
 
 function entriesOf(container: Iterable<unknown>, limit: number): Entry[] {
