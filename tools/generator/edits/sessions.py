@@ -76,7 +76,8 @@ class Session:
         info = handle.status()
         outcome.status, outcome.reason = str(info.status), info.reason
         outcome.result = handle.query(wait=0) if info.status == "failed" else info.result
-        outcome.orphans = [Report(step.role, step.name, step.arguments) for step in info.orphaned_steps]
+        # The steps of these programs raise no error after their effects, so an unclear one says nothing about an edit.
+        outcome.orphans = [Report(step.role, step.name, step.arguments) for step in info.orphaned_steps if step.fate != "unclear"]
         outcome.events = read_events(self._ledger)
         if self.case.is_racy:
             outcome.warnings = [line.text for line in handle.logs() if "cannot be told apart" in line.text]
