@@ -85,7 +85,9 @@ def test_a_parent_reads_the_error_that_the_timelines_mask(cluster):
         assert client.start("vault.ask", id="ask").result(timeout=TIMEOUT) is True
         [child] = [info.id for info in client.list("vault.complain") if info.id.startswith("ask:")]
     for id in ("ask", child):
-        assert "customer_id" not in cluster.cli("session", "show", id, "--steps").stdout + cluster.cli("session", "logs", id).stdout
+        shown = cluster.cli("session", "show", id, "--steps").stdout + cluster.cli("session", "logs", id).stdout
+        # The status of a session has its own input in full.
+        assert [line.split()[0] for line in shown.splitlines() if "customer_id" in line] == ["input"] * (id == child)
 
 
 def test_a_parent_without_the_secret_in_its_childs_error_pauses(cluster):
